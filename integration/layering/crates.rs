@@ -12,6 +12,7 @@ const SHARED_CRATES: &[(&str, &[&str])] = &[
     ("allocator", &["model"]),
     ("series", &["model"]),
     ("routing", &["model"]),
+    ("otlp", &["model"]),
     ("profile", &["model"]),
     ("yaml", &["model"]),
     ("config-file", &["file-io", "model", "yaml"]),
@@ -39,7 +40,7 @@ const SHARED_CRATES: &[(&str, &[&str])] = &[
     ("operator", &["discovery", "model", "runtime", "yaml"]),
     ("metadata-client", &["file-io", "model", "routing", "wire", "cluster-status", "runtime", "auth"]),
     ("sql", &["model", "series", "fragment", "wire", "runtime"]),
-    ("testkit", &["model", "platform"]),
+    ("testkit", &["model", "otlp", "platform"]),
 ];
 
 /// Crates that belong to one role, each with that role and its permitted dependencies.
@@ -50,6 +51,7 @@ const ROLE_SUBCRATES: &[(&str, &str, &[&str])] = &[
         &[
             "file-io",
             "model",
+            "otlp",
             "profile",
             "series",
             "promql",
@@ -170,6 +172,7 @@ const ROLE_SUBCRATES: &[(&str, &str, &[&str])] = &[
             "logql",
             "metadata-client",
             "model",
+            "otlp",
             "profile",
             "relabel",
             "routing",

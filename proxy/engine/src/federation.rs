@@ -57,8 +57,6 @@ fn foreign_kind(body: &FragmentBody) -> Option<MemberKind> {
         B::TraceById(_)
         | B::TraceSearch(_)
         | B::Operations { .. }
-        | B::SpanTags { .. }
-        | B::SpanTagValues { .. }
         | B::Traceql(_)
         | B::TraceqlSeries(_)
         | B::TraceqlValues(_) => Some(MemberKind::Tempo),

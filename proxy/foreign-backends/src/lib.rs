@@ -127,8 +127,6 @@ fn required_kind(body: &FragmentBody) -> Result<Option<BackendKind>, Error> {
         B::TraceById(_)
         | B::TraceSearch(_)
         | B::Operations { .. }
-        | B::SpanTags { .. }
-        | B::SpanTagValues { .. }
         | B::Traceql(_)
         | B::TraceqlSeries(_)
         | B::TraceqlValues(_) => Some(BackendKind::Tempo),

@@ -11,7 +11,6 @@ use std::ops::Range;
 
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use tricord_fragment::trace::TraceqlValues;
 use tricord_fragment::{FragmentBody, Partial};
 use tricord_model::HumanDuration;
 use tricord_model::time_units::NANOS_PER_MS;
@@ -45,21 +44,6 @@ pub(crate) async fn execute(
         FragmentBody::TraceqlValues(query) => tags::list_tags(session, query).await?,
         FragmentBody::Operations { service, start_ns, end_ns } => {
             tags::list_operations(session, service, (*start_ns, *end_ns)).await?
-        }
-        FragmentBody::SpanTags { start_ns, end_ns } => {
-            let (attribute, query) = (String::new(), String::new());
-            let values = TraceqlValues { attribute, query, start_ns: *start_ns, end_ns: *end_ns, limit: 0 };
-            tags::list_tags(session, &values).await?
-        }
-        FragmentBody::SpanTagValues { field, conditions, start_ns, end_ns, limit } => {
-            let values = TraceqlValues {
-                attribute: conditions::to_attribute(field).to_string(),
-                query: conditions::to_filter(conditions).to_string(),
-                start_ns: *start_ns,
-                end_ns: *end_ns,
-                limit: *limit,
-            };
-            tags::list_tags(session, &values).await?
         }
         _ => return Ok(None),
     };

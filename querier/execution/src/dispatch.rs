@@ -77,12 +77,6 @@ pub(crate) fn evaluate(
         FragmentBody::Operations { service, start_ns, end_ns } => {
             trace::operations(reader, service, (*start_ns, *end_ns))
         }
-        FragmentBody::SpanTags { start_ns, end_ns } => {
-            trace::tags(reader, *start_ns, *end_ns, &limits, cancelled)
-        }
-        FragmentBody::SpanTagValues { field, conditions, start_ns, end_ns, limit } => {
-            trace::tag_values(reader, field, conditions, (*start_ns, *end_ns), *limit, cancelled)
-        }
         FragmentBody::TraceqlSeries(_) => match prepared {
             PreparedBody::TraceMetric(query) => trace::traceql_series(reader, query, cancelled),
             _ => Err(invalid("TraceQL fragment was not parsed before evaluation")),

@@ -1,6 +1,8 @@
 //! Evaluates trace fragments: lookup by ID, search, TraceQL, and lists of operations, attribute names and
 //! values.
 
+mod batch;
+mod batch_columns;
 mod compare;
 mod filter;
 mod indexed_lists;
@@ -8,7 +10,7 @@ mod large_traces;
 mod lists;
 mod metrics;
 mod operation_stats;
-mod projected_columns;
+mod projection;
 mod records;
 mod rollup;
 pub mod sample;
@@ -22,12 +24,11 @@ mod view;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
-use tricord_fragment::trace::{SpanCondition, SpanField, TraceById, TraceqlValues};
+use tricord_fragment::trace::{TraceById, TraceqlValues};
 use tricord_fragment::{Fragment, FragmentBody, FragmentStats, Partial, PartialBody, QueryLimits};
 use tricord_model::{ShardId, TraceId};
 
 use super::{Error, invalid};
-use filter::ConditionFilter;
 pub(super) use indexed_lists::is_indexed_list;
 pub(super) use metrics::MetricQuery;
 pub(super) use operation_stats::OperationScan;
@@ -149,40 +150,11 @@ pub(super) fn operations(reader: &StoreReader, service: &str, range: (u64, u64))
     Ok(build_partial(reader, result, PartialBody::Operations))
 }
 
-/// Lists the attribute names of the newest spans.
-pub(super) fn tags(
-    reader: &StoreReader,
-    start_ns: u64,
-    end_ns: u64,
-    _limits: &QueryLimits,
-    cancelled: &AtomicBool,
-) -> Result<Partial, Error> {
-    Ok(build_partial(reader, lists::tags(reader, (start_ns, end_ns), None, cancelled)?, PartialBody::Names))
-}
-
-/// Lists the values of a field in the newest spans.
-pub(super) fn tag_values(
-    reader: &StoreReader,
-    field: &SpanField,
-    conditions: &[SpanCondition],
-    range: (u64, u64),
-    limit: u64,
-    cancelled: &AtomicBool,
-) -> Result<Partial, Error> {
-    let filter = ConditionFilter::new(conditions, &[])?;
-    Ok(build_partial(
-        reader,
-        lists::tag_values(reader, field, &filter, range, limit, cancelled)?,
-        PartialBody::Names,
-    ))
-}
-
 /// Truncates a list that was merged from several batches to the fragment's limit.
 pub(crate) fn apply_list_limit(fragment: &Fragment, partial: &mut Partial) {
     let limit = match &fragment.body {
         FragmentBody::TraceqlValues(query) => query.limit,
-        FragmentBody::SpanTagValues { limit, .. } => *limit,
-        FragmentBody::SpanTags { .. } | FragmentBody::Operations { .. } => 0,
+        FragmentBody::Operations { .. } => 0,
         _ => return,
     };
     let limit = lists::effective_limit(limit);

@@ -35,7 +35,10 @@ mod table;
 pub use crate::tombstone::sampling::{
     EmptyRangeCache, RandomnessSource, SamplingDecision, SamplingRange, is_selected_by_hash, sampling_weight,
 };
-pub use block::{BlockPredicate, LazySpanBlock, SpanBlock, SpanContext, SpanHeader, column};
+pub use block::{
+    AttributeNames, AttributeScope, BlockPredicate, CellValue, ColumnId, SpanBlock, SpanColumn, SpanContext,
+    SpanHeader, TraceRun,
+};
 pub(crate) use entry_metadata::EntryMetadata;
 pub use entry_metadata::receipts;
 pub use long_spans::{LongTraces, TRACE_REACH_NS};

@@ -16,9 +16,7 @@ use crate::limits::{QueryLimits, is_default};
 use crate::log::{LogLinesQuery, LogSeriesQuery, LogStreamsQuery};
 use crate::operation_stats::OperationStatsQuery;
 use crate::sql::SqlFragment;
-use crate::trace::{
-    SearchQuery, SpanCondition, SpanField, TraceById, TraceqlSearch, TraceqlSeries, TraceqlValues,
-};
+use crate::trace::{SearchQuery, TraceById, TraceqlSearch, TraceqlSeries, TraceqlValues};
 
 /// The fragment format version that this release writes. Adding a field with a default value is compatible;
 /// any other change needs a new version.
@@ -115,34 +113,12 @@ pub enum FragmentBody {
         /// Latest span start time, in nanoseconds.
         end_ns: u64,
     },
-    /// Span attribute names. Returns `Names`, in which each entry is a scope (`resource`, `span`, …), a zero
-    /// byte and the name.
-    SpanTags {
-        /// Earliest span start time, in nanoseconds.
-        start_ns: u64,
-        /// Latest span start time, in nanoseconds; 0 for unlimited.
-        end_ns: u64,
-    },
-    /// Values of one span field. Returns `Names`, in which each entry is a type (`string`, `int`, …), a zero
-    /// byte and the value.
-    SpanTagValues {
-        /// The field whose values are listed.
-        field: SpanField,
-        /// Conditions that a span must all satisfy.
-        conditions: Vec<SpanCondition>,
-        /// Earliest span start time, in nanoseconds.
-        start_ns: u64,
-        /// Latest span start time, in nanoseconds; 0 for unlimited.
-        end_ns: u64,
-        /// Maximum number of values.
-        limit: u64,
-    },
     /// A TraceQL search. Returns `Traces`.
     Traceql(TraceqlSearch),
     /// A TraceQL metric query. Returns `SpanSeries`.
     TraceqlSeries(TraceqlSeries),
-    /// Attribute names or values of the spans that match a TraceQL filter. Returns `Names`, formatted as for
-    /// `SpanTags` and `SpanTagValues`.
+    /// Attribute names or values of the spans that match a TraceQL filter. Returns `Names`. Each entry is a
+    /// scope (`resource`, `span`, …) or a type (`string`, `int`, …), a zero byte, and the name or value.
     TraceqlValues(TraceqlValues),
     /// The requests and calls of services, by operation and time. Returns `OperationStats`.
     OperationStats(OperationStatsQuery),

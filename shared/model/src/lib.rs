@@ -37,8 +37,10 @@ mod regexp;
 mod resource;
 mod resource_identity;
 mod retention;
+pub mod row_list;
 mod sample;
 mod sample_codec;
+mod slow_path;
 mod span;
 mod span_codec;
 pub mod span_edit;
@@ -87,6 +89,7 @@ pub use sample::{
 pub use sample_codec::{
     decode_exemplars, decode_samples, decode_samples_into, encode_exemplars, encode_samples,
 };
+pub use slow_path::SlowPath;
 pub use span::{SpanRecord, TraceId};
 pub use span_codec::{SpanContexts, decode_shared_spans, decode_spans, encode_spans};
 pub use span_link_receipt::{ReceiptReader, ReceiptWriter, SpanLinkReceipt};

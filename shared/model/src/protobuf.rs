@@ -259,24 +259,34 @@ pub fn number(message: &[u8], number: u32) -> u64 {
 /// is the field number of the message's attribute list.
 #[must_use]
 pub fn attribute_text<'a>(message: &'a [u8], number: u32, key: &str) -> Option<Cow<'a, str>> {
-    value_text(messages(message, number).find(|pair| {
-        let mut keys = messages(pair, 1);
-        keys.next().is_some_and(|pair_key| pair_key == key.as_bytes())
-    })?)
+    value_text(messages(message, number).find(|pair| key_and_value(pair).0 == key.as_bytes())?)
 }
 
 /// Fast path that splits an OTLP `KeyValue` into its key and encoded value. It returns `None` unless the
-/// message has exactly these two fields, in this order and each shorter than 128 bytes, which is nearly
-/// always the case.
+/// message has exactly these two fields, each shorter than 128 bytes, which is nearly always the case. SDKs
+/// write the key first, and the Collector writes it last.
 #[must_use]
 #[inline]
 pub fn parse_short_key_value(pair: &[u8]) -> Option<(&[u8], &[u8])> {
     const KEY: u8 = 1 << 3 | 2;
     const VALUE: u8 = 2 << 3 | 2;
-    let [KEY, key_len @ 0..0x80, rest @ ..] = pair else { return None };
-    let (key, rest) = rest.split_at_checked(usize::from(*key_len))?;
-    let [VALUE, len @ 0..0x80, value @ ..] = rest else { return None };
-    (value.len() == usize::from(*len)).then_some((key, value))
+    let [first_tag, first_len @ 0..0x80, rest @ ..] = pair else { return None };
+    let (first, rest) = rest.split_at_checked(usize::from(*first_len))?;
+    let [second_tag, second_len @ 0..0x80, second @ ..] = rest else { return None };
+
+    match (*first_tag, *second_tag) {
+        _ if second.len() != usize::from(*second_len) => None,
+        (KEY, VALUE) => Some((first, second)),
+        (VALUE, KEY) => Some((second, first)),
+        _ => None,
+    }
+}
+
+/// Returns the key and the encoded value of an OTLP `KeyValue` in any encoding.
+#[must_use]
+#[inline]
+pub fn key_and_value(pair: &[u8]) -> (&[u8], &[u8]) {
+    parse_short_key_value(pair).unwrap_or_else(|| (bytes(pair, 1), bytes(pair, 2)))
 }
 
 /// Returns the value of an OTLP `KeyValue` as a string, or `None` if it is empty or not a string, boolean or
@@ -296,6 +306,7 @@ pub fn value_text(pair: &[u8]) -> Option<Cow<'_, str>> {
 
 /// Encoders for the few messages that are written without prost.
 pub mod put {
+    use super::WireValue;
     use crate::codec::Writer;
 
     /// Appends a bare varint, as inside a packed field.
@@ -337,6 +348,17 @@ pub mod put {
         tag(number, 2, out);
         raw_varint(bytes.len() as u64, out);
         out.extend_from_slice(bytes);
+    }
+
+    /// Appends a field of any wire type.
+    #[inline]
+    pub fn field(number: u32, value: WireValue<'_>, out: &mut Vec<u8>) {
+        match value {
+            WireValue::Varint(value) => varint(number, value, out),
+            WireValue::Fixed64(value) => fixed64(number, value, out),
+            WireValue::Bytes(value) => bytes(number, value, out),
+            WireValue::Fixed32(value) => fixed32(number, value, out),
+        }
     }
 }
 

@@ -1,4 +1,4 @@
-//! Spans as they are sent and stored: the IDs and timestamps, next to the original OTLP protobuf messages.
+//! Spans as they are sent and stored: the IDs and timestamps, next to their OTLP protobuf messages.
 
 use std::fmt;
 
@@ -22,10 +22,11 @@ impl fmt::Debug for TraceId {
     }
 }
 
-/// A span with its resource and scope, each kept as the opentelemetry-proto v1 message that was received.
+/// A span with its resource and scope, each kept as an opentelemetry-proto v1 message.
 ///
-/// Keeping the original messages ensures that every OTLP field is returned unchanged. The spans of a request
-/// share their resources and scopes through reference-counted `Bytes`.
+/// Keeping the messages ensures that every OTLP field is returned, even an unknown one. Ingestion and storage
+/// produce their canonical encoding, so equal spans have equal bytes. The spans of a request share their resources
+/// and scopes through reference-counted `Bytes`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SpanRecord {
     /// The trace ID, which determines the shard.

@@ -46,7 +46,7 @@ impl SpanEdit {
     }
 
     /// Returns a changed copy of a validated span. Fields that were in field number order stay in that order,
-    /// which storage requires to split a span into columns.
+    /// so a span keeps its canonical encoding.
     #[must_use]
     pub fn apply(&self, span: &[u8]) -> Vec<u8> {
         let mut out = Vec::with_capacity(self.max_len(span));

@@ -4,9 +4,11 @@ use std::fmt;
 
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, EncodeMetric};
+use prometheus_client::metrics::MetricType;
 use prometheus_client::metrics::counter::ConstCounter;
 use prometheus_client::metrics::gauge::ConstGauge;
 use rustix::process::{Resource, getrlimit};
+use tricord_model::SlowPath;
 use tricord_platform as platform;
 
 use crate::clock::since_epoch;
@@ -17,7 +19,7 @@ struct ProcessCollector {
     start_seconds: f64,
 }
 
-/// Registers the `process_*` metrics, the metrics of the process-wide blocking pool and the build info. Call
+/// Registers the `process_*` metrics, those of slow paths and the process-wide blocking pool, and the build info. Call
 /// it once per registry. `commit` becomes the `revision` label, as in `prometheus_build_info`.
 pub fn register_process_metrics(metrics: &Metrics, commit: &str, is_dev_build: bool) {
     let start_seconds = since_epoch().as_secs_f64();
@@ -58,6 +60,13 @@ impl Collector for ProcessCollector {
         for (name, help, value) in gauges {
             let gauge = ConstGauge::new(value);
             gauge.encode(encoder.encode_descriptor(name, help, None, gauge.metric_type())?)?;
+        }
+
+        let help = "Spans and series that took a slow path because of how the sender encoded them";
+        let mut slow_paths =
+            encoder.encode_descriptor("tricord_slow_path", help, None, MetricType::Counter)?;
+        for path in SlowPath::ALL {
+            ConstCounter::new(path.total()).encode(slow_paths.encode_family(&[("path", path.name())])?)?;
         }
 
         let cpu = ConstCounter::new(platform::process_cpu_time().as_secs_f64());

@@ -112,18 +112,14 @@ pub fn links_json(span: &[u8]) -> String {
 }
 
 /// Returns the result of `->> key` on [`attributes_json`], without building the object.
-pub fn attribute_text<'a>(mut key_values: impl Iterator<Item = &'a [u8]>, key: &str) -> Option<Cow<'a, str>> {
-    let has_key = |key_value: &&[u8]| match protobuf::parse_short_key_value(key_value) {
-        Some((candidate, _)) if !key.is_empty() => candidate == key.as_bytes(),
-        _ => protobuf::text(key_value, 1) == key,
-    };
-    key_values.find(has_key).and_then(key_value_text)
+pub fn attribute_text<'a>(key_values: impl Iterator<Item = &'a [u8]>, key: &str) -> Option<Cow<'a, str>> {
+    let (_, value) = key_values.map(protobuf::key_and_value).find(|(other, _)| *other == key.as_bytes())?;
+    any_value_text(value)
 }
 
-/// Returns the result of `->>` for the value of an encoded OTLP `KeyValue`.
+/// Returns the result of `->>` for an encoded OTLP `AnyValue`.
 #[must_use]
-pub fn key_value_text(key_value: &[u8]) -> Option<Cow<'_, str>> {
-    let any_value = protobuf::bytes(key_value, 2);
+pub fn any_value_text(any_value: &[u8]) -> Option<Cow<'_, str>> {
     let (field, value) = ProtoFields(any_value).last()?;
     Some(match field {
         STRING_VALUE => Cow::Borrowed(std::str::from_utf8(value.bytes()).unwrap_or_default()),
@@ -287,7 +283,7 @@ mod tests {
     fn nesting_is_limited() {
         let nested = (0..1000).fold(Vec::new(), |inner, _| field(5, &field(1, &inner)));
         let expected = format!("{}null{}", "[".repeat(MAX_DEPTH), "]".repeat(MAX_DEPTH));
-        assert_eq!(key_value_text(&key_value("k", &nested)).as_deref(), Some(expected.as_str()));
+        assert_eq!(any_value_text(&nested).as_deref(), Some(expected.as_str()));
     }
 
     #[test]

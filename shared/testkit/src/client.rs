@@ -32,6 +32,7 @@ pub struct TestClient {
     tenant: Option<String>,
     /// The user name and password.
     basic_auth: Option<(String, String)>,
+    bearer_token: Option<String>,
     accepts_gzip: bool,
     uses_result_cache: bool,
     http: reqwest::Client,
@@ -85,6 +86,7 @@ impl TestClient {
             base_url,
             tenant: None,
             basic_auth: None,
+            bearer_token: None,
             accepts_gzip: true,
             uses_result_cache: false,
             http: client,
@@ -102,6 +104,13 @@ impl TestClient {
     #[must_use]
     pub fn with_basic_auth(mut self, user: &str, password: &str) -> Self {
         self.basic_auth = Some((user.to_owned(), password.to_owned()));
+        self
+    }
+
+    /// Sets the bearer token for all requests.
+    #[must_use]
+    pub fn with_bearer_token(mut self, token: &str) -> Self {
+        self.bearer_token = Some(token.to_owned());
         self
     }
 
@@ -139,6 +148,9 @@ impl TestClient {
         }
         if let Some((user, password)) = &self.basic_auth {
             request = request.basic_auth(user, Some(password));
+        }
+        if let Some(token) = &self.bearer_token {
+            request = request.bearer_auth(token);
         }
         if self.accepts_gzip {
             request = request.header(ACCEPT_ENCODING, "gzip");
@@ -229,7 +241,7 @@ impl TestClient {
         self.get("/health/ready", &[]).await?.success().map(|_| ())
     }
 
-    /// Flushes the data in memory to disk. The server needs the admin API.
+    /// Flushes the data in memory to disk.
     ///
     /// # Errors
     /// Fails on a transport error or an HTTP error status.

@@ -1,8 +1,10 @@
 //! Reads the metrics that a server exposes about itself at `/metrics`.
 
 use anyhow::{Context, Result, ensure};
+use tricord_model::SlowPath;
 
 use crate::client::TestClient;
+use crate::cluster::LocalCluster;
 
 impl TestClient {
     /// Returns the text of `/metrics`.
@@ -38,5 +40,40 @@ impl TestClient {
         let values: Vec<f64> = lines.filter_map(|line| line.rsplit(' ').next()?.parse().ok()).collect();
         ensure!(!values.is_empty(), "no {name} in /metrics");
         Ok(values.iter().sum())
+    }
+
+    /// Checks that no input has taken a slow path in a single process. It flushes first, because a span is counted when
+    /// it is written to a block.
+    ///
+    /// # Errors
+    /// Same as [`TestClient::flush`]. Also fails if a series of `tricord_slow_path_total` is missing or not zero.
+    pub async fn ensure_no_slow_paths(&self) -> Result<()> {
+        self.flush().await?;
+        self.ensure_slow_path_counts_are_zero().await
+    }
+
+    async fn ensure_slow_path_counts_are_zero(&self) -> Result<()> {
+        for path in SlowPath::ALL {
+            let series = format!("tricord_slow_path_total{{path=\"{}\"}}", path.name());
+            let count = self.metric_value(&series).await?;
+            ensure!(count == 0.0, "{series} is {count}");
+        }
+        Ok(())
+    }
+}
+
+impl LocalCluster {
+    /// Like [`TestClient::ensure_no_slow_paths`], for every member.
+    ///
+    /// # Errors
+    /// Same as [`TestClient::ensure_no_slow_paths`].
+    pub async fn ensure_no_slow_paths(&self) -> Result<()> {
+        self.proxy()?.flush().await?;
+
+        for member in self.members() {
+            let client = TestClient::new(&member.http);
+            client.ensure_slow_path_counts_are_zero().await.with_context(|| member.name.clone())?;
+        }
+        Ok(())
     }
 }

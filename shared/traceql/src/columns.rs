@@ -1,181 +1,102 @@
-//! Evaluates filters on columnar span data. A condition on one attribute is evaluated once per dictionary
-//! entry instead of once per span.
+//! Evaluates queries on columnar span data. A condition on one attribute is evaluated once per distinct value
+//! instead of once per span, and only the columns that a query names are read.
+//!
+//! Every step takes and returns an ascending list of rows, so its cost follows the number of rows that remain.
 
-use std::collections::BTreeSet;
+mod filter;
+pub(crate) mod pipeline;
 
-use crate::ast::{Attribute, Intrinsic, Scope};
-use crate::filter::{EvalContext, FilterNode, SpanFilter};
-use crate::rows::RowSet;
-use crate::spans::{AttributeValues, SpanHeader, SpanSource};
-use crate::value::Value;
+use std::ops::Range;
 
-/// The dictionary-encoded values of one attribute, with one row per span.
-#[derive(Clone, Debug, Default)]
-pub struct DictionaryColumn {
-    /// For each row, the index of its value in `values`.
-    pub codes: Vec<u32>,
-    /// The dictionary. It may contain duplicates.
-    pub values: Vec<AttributeValues<'static>>,
+use tricord_model::TraceId;
+
+use crate::ast::{Attribute, Scope};
+use crate::spans::{AttributeValues, SpanSource};
+
+/// The distinct values of a column. It may have duplicates and unused values.
+pub trait Dictionary {
+    /// Returns the number of codes.
+    fn value_count(&self) -> usize;
+
+    /// Returns the value of a code.
+    fn value(&self, code: u32) -> AttributeValues<'_>;
 }
 
-/// Columnar access to a batch of spans.
+impl Dictionary for Vec<AttributeValues<'_>> {
+    fn value_count(&self) -> usize {
+        self.len()
+    }
+
+    fn value(&self, code: u32) -> AttributeValues<'_> {
+        self[code as usize].borrowed()
+    }
+}
+
+/// The values of one attribute in a list of rows.
+pub struct DictionaryColumn {
+    /// The code of each of the rows.
+    pub codes: Vec<u32>,
+    /// The values of the codes.
+    pub dictionary: Box<dyn Dictionary>,
+}
+
+impl DictionaryColumn {
+    /// Returns the value of the row at an index of the list.
+    #[must_use]
+    #[inline]
+    pub fn value_at(&self, index: usize) -> AttributeValues<'_> {
+        self.dictionary.value(self.codes[index])
+    }
+}
+
+/// The events or links of a list of rows.
+#[derive(Debug, Default)]
+pub struct MemberRows {
+    /// Their own rows, for the columns of their attributes.
+    pub rows: Vec<u32>,
+    /// For each, the index of its span in the list.
+    pub owners: Vec<u32>,
+}
+
+/// Columnar access to a batch of spans, in which the spans of a trace are adjacent.
+///
+/// The methods return one element for each of the ascending `rows`, and fail if the stored data is corrupt.
 pub trait SpanColumns {
     /// The error returned if a column cannot be read.
     type Error;
 
-    /// Returns the number of rows.
-    fn row_count(&self) -> usize;
+    /// Returns the column of an attribute, or `None` if only [`SpanColumns::visit_spans`] or the trace tree has it.
+    /// For an attribute of events or links, `rows` are [`MemberRows::rows`]. The value of a trace-level attribute is
+    /// valid only if the trace is complete in the batch.
+    fn column(&self, attribute: &Attribute, rows: &[u32]) -> Result<Option<DictionaryColumn>, Self::Error>;
 
-    /// Returns the column of an attribute, or `None` if the attribute is not available as a column.
-    ///
-    /// # Errors
-    /// Fails if the column is corrupt.
-    fn column(&mut self, attribute: &Attribute) -> Result<Option<DictionaryColumn>, Self::Error>;
+    /// Returns the events or the links of `rows`.
+    fn members(&self, scope: Scope, rows: &[u32]) -> Result<MemberRows, Self::Error>;
 
-    /// Returns the rows of the spans that have no parent.
-    fn roots(&self) -> RowSet;
+    /// Calls `visit` with a source and the index of a span in it. The source has the span-local `attributes`.
+    fn visit_spans(
+        &self,
+        attributes: &[&Attribute],
+        rows: &[u32],
+        visit: &mut dyn FnMut(&dyn SpanSource, usize),
+    ) -> Result<(), Self::Error>;
 
-    /// Returns the duration of each span in nanoseconds.
-    fn durations(&self) -> Vec<i64>;
+    /// Returns each trace that has any of `rows`, with the indexes of its rows in that list.
+    fn traces(&self, rows: &[u32]) -> Vec<(TraceId, Range<usize>)>;
 
-    /// Returns the start time of each span in Unix nanoseconds.
-    fn start_times(&self) -> Vec<u64>;
+    /// Returns the span IDs.
+    fn span_ids(&self, rows: &[u32]) -> Vec<[u8; 8]>;
 
-    /// Returns the end time of each span in Unix nanoseconds. The default assumes that no span ends before it starts.
-    fn end_times(&self) -> Vec<u64> {
-        let pairs = self.start_times().into_iter().zip(self.durations());
-        pairs.map(|(start_ns, duration_ns)| start_ns.saturating_add_signed(duration_ns)).collect()
-    }
+    /// Returns the parent IDs, which are all zeros for root spans.
+    fn parent_ids(&self, rows: &[u32]) -> Vec<[u8; 8]>;
 
-    /// Returns the sampling weight of each span, which is the number of original spans that it represents.
-    /// `None` means that all weights are 1.
-    ///
-    /// # Errors
-    /// Fails if the sampling data is corrupt.
-    fn weights(&mut self) -> Result<Option<Vec<u64>>, Self::Error> {
-        Ok(None)
-    }
-}
+    /// Returns the durations in nanoseconds.
+    fn durations(&self, rows: &[u32]) -> Result<Vec<i64>, Self::Error>;
 
-/// A placeholder span that returns the same value for every attribute. Used to evaluate a condition on one
-/// dictionary entry.
-struct SingleValueSpan<'a>(&'a AttributeValues<'static>);
+    /// Returns the start times in Unix nanoseconds.
+    fn start_times(&self, rows: &[u32]) -> Result<Vec<i64>, Self::Error>;
 
-impl SpanSource for SingleValueSpan<'_> {
-    fn span_count(&self) -> usize {
-        1
-    }
-
-    fn header(&self, _: usize) -> SpanHeader {
-        SpanHeader::default()
-    }
-
-    fn member_count(&self, _: usize, _: Scope) -> usize {
-        0
-    }
-
-    fn values(&self, _: usize, _: &Attribute, _: usize) -> AttributeValues<'_> {
-        self.0.borrowed()
-    }
-
-    fn attribute_names(&self, _: usize, _: Scope) -> Vec<&str> {
-        Vec::new()
-    }
-}
-
-impl SpanFilter {
-    /// Returns the rows that may match, and whether that set is exact. If it is not, the caller must evaluate
-    /// the filter on each returned row.
-    ///
-    /// # Errors
-    /// Fails if a column cannot be read.
-    pub fn matching_rows<C: SpanColumns>(&self, columns: &mut C) -> Result<(RowSet, bool), C::Error> {
-        filter_rows(&self.node, columns)
-    }
-}
-
-/// Evaluates a condition on a duration or time row by row, because nearly all values are distinct. A comparison
-/// with a literal takes a fast path.
-fn filter_by_number<T: Copy>(
-    node: &FilterNode,
-    numbers: &[T],
-    to_value: impl Fn(T) -> Value<'static>,
-) -> RowSet {
-    if let FilterNode::Binary(op, left, right) = node
-        && let (FilterNode::Attribute(_), FilterNode::Value(literal)) = (&**left, &**right)
-    {
-        return RowSet::from_predicate(numbers.len(), |row| to_value(numbers[row]).holds(*op, literal));
-    }
-    RowSet::from_predicate(numbers.len(), |row| {
-        let value = AttributeValues::from(to_value(numbers[row]));
-        EvalContext::without_trace(&SingleValueSpan(&value), 0).matches(node)
-    })
-}
-
-/// Converts Unix nanoseconds to the value of `span:startTime` or `span:endTime`.
-#[must_use]
-pub fn time_value(nanos: u64) -> Value<'static> {
-    Value::Int(i64::try_from(nanos).unwrap_or(i64::MAX))
-}
-
-fn filter_rows<C: SpanColumns>(node: &FilterNode, columns: &mut C) -> Result<(RowSet, bool), C::Error> {
-    let count = columns.row_count();
-    let mut attributes = BTreeSet::new();
-    if node.collect_attributes(&mut attributes) {
-        match attributes.into_iter().collect::<Vec<_>>().as_slice() {
-            [] => {
-                let no_values = AttributeValues::default();
-                let is_match = EvalContext::without_trace(&SingleValueSpan(&no_values), 0).matches(node);
-                return Ok((if is_match { RowSet::all(count) } else { RowSet::none(count) }, true));
-            }
-            [Attribute::Intrinsic(Intrinsic::Duration)] => {
-                return Ok((filter_by_number(node, &columns.durations(), Value::Duration), true));
-            }
-            [Attribute::Intrinsic(Intrinsic::StartTime)] => {
-                return Ok((filter_by_number(node, &columns.start_times(), time_value), true));
-            }
-            [Attribute::Intrinsic(Intrinsic::EndTime)] => {
-                return Ok((filter_by_number(node, &columns.end_times(), time_value), true));
-            }
-            [attribute] => {
-                if let Some(DictionaryColumn { codes, values }) = columns.column(attribute)? {
-                    let matches: Vec<bool> = values
-                        .iter()
-                        .map(|value| EvalContext::without_trace(&SingleValueSpan(value), 0).matches(node))
-                        .collect();
-                    if matches.iter().all(|is_match| *is_match == matches[0]) {
-                        let is_match = matches.first().copied().unwrap_or(false);
-                        return Ok((if is_match { RowSet::all(count) } else { RowSet::none(count) }, true));
-                    }
-                    return Ok((RowSet::from_predicate(count, |row| matches[codes[row] as usize]), true));
-                }
-            }
-            _ => {}
-        }
-    }
-    match node {
-        FilterNode::IsRoot => Ok((columns.roots(), true)),
-        FilterNode::And(operands) => {
-            let (mut selected, mut is_exact) = (RowSet::all(count), true);
-            for node in operands {
-                let (rows, is_operand_exact) = filter_rows(node, columns)?;
-                selected.intersect_with(&rows);
-                is_exact &= is_operand_exact;
-                if selected.is_empty() {
-                    return Ok((selected, true));
-                }
-            }
-            Ok((selected, is_exact))
-        }
-        FilterNode::Or(operands) => {
-            let (mut selected, mut is_exact) = (RowSet::none(count), true);
-            for node in operands {
-                let (rows, is_operand_exact) = filter_rows(node, columns)?;
-                selected.union_with(&rows);
-                is_exact &= is_operand_exact;
-            }
-            Ok((selected, is_exact))
-        }
-        _ => Ok((RowSet::all(count), false)),
-    }
+    /// Returns the number of original spans that each span represents after head sampling. `None` means that all
+    /// weights are 1.
+    fn weights(&self, rows: &[u32]) -> Result<Option<Vec<u64>>, Self::Error>;
 }

@@ -40,7 +40,9 @@ pub(crate) enum FilterNode {
 pub(crate) struct EvalContext<'a> {
     spans: &'a dyn SpanSource,
     /// `None` if the span is evaluated without its trace. Trace-level attributes then have no value.
-    tree: Option<&'a TraceTree>,
+    tree: Option<&'a TraceTree<'a>>,
+    /// Whether `spans` also provides the trace-level attributes.
+    has_trace_attributes: bool,
     span: usize,
     /// The scope and index of the event or link being evaluated.
     member: Option<(Scope, usize)>,
@@ -129,8 +131,8 @@ impl SpanFilter {
 
     /// Returns whether a span of a trace matches.
     #[must_use]
-    pub fn matches(&self, spans: &dyn SpanSource, tree: &TraceTree, span: usize) -> bool {
-        EvalContext { spans, tree: Some(tree), span, member: None }.matches(&self.node)
+    pub fn matches(&self, spans: &dyn SpanSource, tree: &TraceTree<'_>, span: usize) -> bool {
+        EvalContext { tree: Some(tree), ..EvalContext::without_trace(spans, span) }.matches(&self.node)
     }
 
     /// Returns whether a span matches, without access to its trace. The expression must be span-local, such
@@ -144,10 +146,10 @@ impl SpanFilter {
     pub(crate) fn evaluate<'a>(
         &'a self,
         spans: &'a dyn SpanSource,
-        tree: Option<&'a TraceTree>,
+        tree: Option<&'a TraceTree<'a>>,
         span: usize,
     ) -> AttributeValues<'a> {
-        EvalContext { spans, tree, span, member: None }.evaluate(&self.node)
+        EvalContext { tree, ..EvalContext::without_trace(spans, span) }.evaluate(&self.node)
     }
 }
 
@@ -363,6 +365,16 @@ impl FilterNode {
         self.collect_attributes_inner(false, out)
     }
 
+    /// Returns whether the node directly tests an attribute, against a literal or for its existence.
+    pub(crate) fn is_plain_test(&self) -> bool {
+        let is_leaf = |node: &Self| matches!(node, Self::Attribute(_) | Self::Value(_));
+        match self {
+            Self::Binary(_, left, right) => is_leaf(left) && is_leaf(right),
+            Self::Regex(operand, ..) | Self::Exists(operand, _) => is_leaf(operand),
+            _ => false,
+        }
+    }
+
     /// Like [`FilterNode::collect_attributes`], but for rollups, which also record whether a span is a root.
     pub(crate) fn collect_rollup_attributes<'n>(&'n self, out: &mut BTreeSet<&'n Attribute>) -> bool {
         self.collect_attributes_inner(true, out)
@@ -390,7 +402,12 @@ impl FilterNode {
             Self::And(operands) | Self::Or(operands) => operands.iter().fold(true, |is_sufficient, node| {
                 is_sufficient & node.collect_attributes_inner(has_root_flag, out)
             }),
-            Self::SameMember(..) => false,
+            Self::SameMember(_, operands) => {
+                for node in operands {
+                    node.collect_attributes_inner(has_root_flag, out);
+                }
+                false
+            }
             Self::IsRoot => has_root_flag,
         }
     }
@@ -399,7 +416,12 @@ impl FilterNode {
 impl<'a> EvalContext<'a> {
     /// Creates a context for a span whose trace is not available.
     pub(crate) fn without_trace(spans: &'a dyn SpanSource, span: usize) -> Self {
-        Self { spans, tree: None, span, member: None }
+        Self { spans, tree: None, has_trace_attributes: false, span, member: None }
+    }
+
+    /// Creates a context for a single span that also provides the trace-level attributes.
+    pub(crate) fn with_all_attributes(span: &'a dyn SpanSource) -> Self {
+        Self { has_trace_attributes: true, ..Self::without_trace(span, 0) }
     }
 
     pub(crate) fn matches(self, node: &'a FilterNode) -> bool {
@@ -490,10 +512,10 @@ impl<'a> EvalContext<'a> {
     }
 
     fn attribute(self, attribute: &Attribute) -> AttributeValues<'a> {
-        if attribute.is_of_trace() {
-            return self.tree.map_or_else(AttributeValues::default, |tree| {
-                tree.attribute_values(self.spans, self.span, attribute)
-            });
+        if attribute.is_of_trace() && !self.has_trace_attributes {
+            return self
+                .tree
+                .map_or_else(AttributeValues::default, |tree| tree.attribute_values(self.span, attribute));
         }
         let Some(scope) = attribute.of_many() else { return self.spans.values(self.span, attribute, 0) };
         if let Some((_, member)) = self.member.filter(|(member_scope, _)| *member_scope == scope) {

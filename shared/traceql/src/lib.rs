@@ -5,8 +5,8 @@
 //!
 //! Queries are evaluated one trace at a time. The caller exposes its spans through [`spans::SpanSource`], and
 //! [`search`] runs a pipeline over them. A span-local condition is one that depends on a single span. It can
-//! be evaluated without the rest of the trace, even directly on dictionary-encoded [`columns`], which lets a
-//! data node skip most traces early.
+//! be evaluated without the rest of the trace. On dictionary-encoded [`columns`], a data node evaluates such
+//! conditions for many spans at once, and rules out most traces before it runs the pipeline.
 //!
 //! For metrics queries, [`metric`] aggregates spans into partial series that merge exactly across shards.
 //! [`sampling`] uses TraceQL filters to decide which old traces are retained.
@@ -21,7 +21,6 @@ mod operator;
 mod parser;
 mod print;
 pub mod referenced_attributes;
-pub mod rows;
 pub mod sampling;
 pub mod search;
 pub mod selected_attributes;

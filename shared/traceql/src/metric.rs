@@ -18,13 +18,16 @@ use tricord_model::allocation;
 use tricord_model::codec::{CodecError, Reader, Writer};
 
 use crate::value::Value;
-pub use aggregator::{RollupRequirements, SpanAggregator, span_labels, trace_hash};
+pub use aggregator::{RollupRequirements, SpanAggregator};
 pub use bucket::{Bucket, estimate_quantile};
 use exemplar::ExemplarSampler;
 pub use exemplar::{Exemplar, NamedValues};
 pub use finish::{TimeSeries, finish};
 pub use second_stage::evaluate;
 use series_state::{SeriesState, StateKind};
+
+/// Series are merged by lookups only if they are this many times fewer than those that they are merged into.
+const LINEAR_MERGE_DIVISOR: usize = 4;
 
 /// The partial result of a metrics query on one or more shards.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -40,8 +43,19 @@ impl PartialSeries {
     pub fn merge(&mut self, other: Self) {
         if self.series.is_empty() {
             self.series = other.series;
-        } else {
+        } else if other.series.len() < self.series.len() / LINEAR_MERGE_DIVISOR {
             other.series.into_iter().for_each(|(key, state)| self.merge_state(key, state));
+        } else {
+            let mut others = other.series.into_iter().peekable();
+            let mut merged = Vec::with_capacity(self.series.len() + others.len());
+            for (key, mut state) in std::mem::take(&mut self.series) {
+                merged.extend(std::iter::from_fn(|| others.next_if(|(other_key, _)| *other_key < key)));
+                if let Some((_, other_state)) = others.next_if(|(other_key, _)| *other_key == key) {
+                    state.merge(other_state);
+                }
+                merged.push((key, state));
+            }
+            self.series = merged.into_iter().chain(others).collect();
         }
         self.exemplars.merge(other.exemplars);
     }
@@ -165,7 +179,7 @@ impl PartialSeries {
     /// Returns the approximate memory usage in bytes.
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
-        self.series.iter().map(|(key, state)| series_bytes(key, state)).sum()
+        self.series.iter().map(|(key, state)| series_bytes(key.len(), state)).sum()
     }
 
     /// Appends the binary encoding to `out`.
@@ -184,18 +198,19 @@ impl PartialSeries {
     /// # Errors
     /// [`CodecError`] if the input is truncated or malformed.
     pub fn decode(input: &mut Reader<'_>) -> Result<Self, CodecError> {
-        let mut series = BTreeMap::new();
+        // The keys are sorted, so building the map at once takes linear time.
+        let mut series = Vec::new();
         for _ in 0..input.count(3)? {
             allocation::checkpoint();
-            series.insert(decode_values(input)?, SeriesState::decode(input)?);
+            series.push((decode_values(input)?, SeriesState::decode(input)?));
         }
-        Ok(Self { series, exemplars: ExemplarSampler::decode(input)? })
+        Ok(Self { series: series.into_iter().collect(), exemplars: ExemplarSampler::decode(input)? })
     }
 }
 
 /// Returns the approximate memory usage of a series in bytes.
-fn series_bytes(key: &[Value<'_>], state: &SeriesState) -> usize {
-    key.len() * 64 + state.memory_bytes()
+fn series_bytes(key_len: usize, state: &SeriesState) -> usize {
+    key_len * 64 + state.memory_bytes()
 }
 
 fn encode_values(values: &[Value<'_>], out: &mut Writer<'_>) {

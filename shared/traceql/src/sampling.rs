@@ -100,7 +100,7 @@ impl SamplingRule {
         Self { name, tenants: Vec::new(), stages, pipeline, keep: SamplingThreshold::ALL, pin_range }
     }
 
-    fn matches(&self, spans: &dyn SpanSource, tree: &TraceTree) -> bool {
+    fn matches(&self, spans: &dyn SpanSource, tree: &TraceTree<'_>) -> bool {
         let is_within = |(from_ns, until_ns)| {
             (0..spans.span_count()).any(|span| (from_ns..=until_ns).contains(&spans.header(span).start_ns))
         };
@@ -192,7 +192,7 @@ impl SamplingRules {
 
     /// Returns the first rule that matches a trace. A trace that matches no rule is kept.
     #[must_use]
-    pub fn find(&self, spans: &dyn SpanSource, tree: &TraceTree) -> Option<&SamplingRule> {
+    pub fn find(&self, spans: &dyn SpanSource, tree: &TraceTree<'_>) -> Option<&SamplingRule> {
         self.rules.iter().find(|rule| rule.matches(spans, tree))
     }
 

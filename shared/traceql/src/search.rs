@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use crate::ast::{
     Aggregate, Expr, Function, Op, Relation, Spans as SpansExpr, SpansOp, Stage, StructuralResult,
 };
+use crate::columns::SpanColumns;
+use crate::columns::pipeline::narrow_by_steps;
 use crate::filter::{SpanFilter, nontrivial_local_condition, span_or_parent_condition};
 use crate::spans::{AttributeValues, SpanSource, TraceTree};
 use crate::value::Value;
@@ -16,10 +18,12 @@ pub struct SpansetPipeline {
     steps: Vec<PipelineStep>,
     /// A span-local condition that at least one span of every matching trace satisfies.
     required_filter: Option<SpanFilter>,
+    /// Whether the pipeline selects exactly the spans that pass `required_filter`.
+    is_span_local: bool,
 }
 
 #[derive(Clone, Debug)]
-enum PipelineStep {
+pub(crate) enum PipelineStep {
     Spans(SpansetNode),
     Aggregate(Aggregate, Option<SpanFilter>),
     /// The `by()` expression, its attribute name in responses, and the group value for spans for which it has
@@ -29,7 +33,7 @@ enum PipelineStep {
 }
 
 #[derive(Clone, Debug)]
-enum SpansetNode {
+pub(crate) enum SpansetNode {
     Filter(SpanFilter),
     Pipeline(Vec<PipelineStep>),
     Binary(SpansOp, Box<Self>, Box<Self>),
@@ -51,6 +55,7 @@ impl SpansetPipeline {
         Self {
             steps: compile_steps(stages),
             required_filter: trace_condition(stages).as_ref().map(SpanFilter::new),
+            is_span_local: local_filter(stages).is_some(),
         }
     }
 
@@ -61,9 +66,18 @@ impl SpansetPipeline {
         self.required_filter.as_ref()
     }
 
+    /// Returns a superset of the rows that the pipeline selects, so that it need not run on the traces without any.
+    /// `rows` has all rows of some traces that pass the required filter. The result is valid for those that are complete.
+    ///
+    /// # Errors
+    /// Fails if a column cannot be read.
+    pub fn narrow_rows<C: SpanColumns>(&self, columns: &C, rows: Vec<u32>) -> Result<Vec<u32>, C::Error> {
+        if self.is_span_local { Ok(rows) } else { narrow_by_steps(&self.steps, columns, rows) }
+    }
+
     /// Runs the pipeline on a trace. The returned spansets are never empty.
     #[must_use]
-    pub fn run(&self, spans: &dyn SpanSource, tree: &TraceTree) -> Vec<Spanset> {
+    pub fn run(&self, spans: &dyn SpanSource, tree: &TraceTree<'_>) -> Vec<Spanset> {
         let all = Spanset { spans: (0..spans.span_count() as u32).collect(), attributes: Vec::new() };
         run_steps(&self.steps, vec![all], spans, tree)
     }
@@ -154,7 +168,7 @@ fn run_steps(
     steps: &[PipelineStep],
     mut sets: Vec<Spanset>,
     spans: &dyn SpanSource,
-    tree: &TraceTree,
+    tree: &TraceTree<'_>,
 ) -> Vec<Spanset> {
     for step in steps {
         match step {
@@ -198,7 +212,7 @@ fn select_spans(
     node: &SpansetNode,
     candidates: &[u32],
     spans: &dyn SpanSource,
-    tree: &TraceTree,
+    tree: &TraceTree<'_>,
 ) -> Vec<u32> {
     let union_of = |left: Vec<u32>, right: Vec<u32>| {
         union([left, right].map(|spans| Spanset { spans, attributes: Vec::new() }).into())
@@ -222,7 +236,11 @@ fn select_spans(
     match op {
         SpansOp::And if left.is_empty() || right.is_empty() => Vec::new(),
         SpansOp::And | SpansOp::Or => union_of(left, right),
-        SpansOp::Structure(relation, StructuralResult::Right) => tree.filter_related(&right, relation, &left),
+        SpansOp::Structure(_, StructuralResult::Not) if left.is_empty() || right.is_empty() => right,
+        SpansOp::Structure(..) if left.is_empty() || right.is_empty() => Vec::new(),
+        SpansOp::Structure(relation, StructuralResult::Right) => {
+            tree.structure().filter_related(&right, relation, &left)
+        }
         SpansOp::Structure(relation, StructuralResult::Both) => {
             let inverse = match relation {
                 Relation::Child => Relation::Parent,
@@ -232,12 +250,12 @@ fn select_spans(
                 Relation::Sibling => Relation::Sibling,
             };
             union_of(
-                tree.filter_related(&right, relation, &left),
-                tree.filter_related(&left, inverse, &right),
+                tree.structure().filter_related(&right, relation, &left),
+                tree.structure().filter_related(&left, inverse, &right),
             )
         }
         SpansOp::Structure(relation, StructuralResult::Not) => {
-            let related = tree.filter_related(&right, relation, &left);
+            let related = tree.structure().filter_related(&right, relation, &left);
             right.into_iter().filter(|span| related.binary_search(span).is_err()).collect()
         }
     }
@@ -249,7 +267,7 @@ fn compute_aggregate(
     expr: Option<&SpanFilter>,
     set: &[u32],
     spans: &dyn SpanSource,
-    tree: &TraceTree,
+    tree: &TraceTree<'_>,
 ) -> Option<Value<'static>> {
     let Some(expr) = expr else { return Some(Value::Int(set.len() as i64)) };
     let (mut count, mut is_duration, mut is_integer) = (0, false, true);
@@ -286,7 +304,7 @@ fn split_by_value(
     set: Spanset,
     (expr, name, missing_value): (&SpanFilter, &str, &Value<'static>),
     spans: &dyn SpanSource,
-    tree: &TraceTree,
+    tree: &TraceTree<'_>,
 ) -> Vec<Spanset> {
     let mut groups: BTreeMap<Vec<Value<'static>>, (AttributeValues<'static>, Vec<u32>)> = BTreeMap::new();
     for span in set.spans {

@@ -169,7 +169,7 @@ impl SelectedAttributes {
     pub fn values_for_span<'a>(
         &'a self,
         spans: &'a dyn SpanSource,
-        tree: &'a TraceTree,
+        tree: &'a TraceTree<'a>,
         span: usize,
     ) -> impl Iterator<Item = (&'a Attribute, AttributeValues<'a>)> {
         self.attributes.iter().filter_map(move |(attribute, selection)| {
@@ -180,7 +180,7 @@ impl SelectedAttributes {
                 (!values.items.is_empty()).then_some((attribute, values))
             };
             match (attribute, attribute.of_many()) {
-                _ if attribute.is_of_trace() => select_values(tree.attribute_values(spans, span, attribute)),
+                _ if attribute.is_of_trace() => select_values(tree.attribute_values(span, attribute)),
                 (_, None) => select_values(spans.values(span, attribute, 0)),
                 (_, Some(scope)) if spans.member_count(span, scope) == 0 => match selection {
                     ValueSelection::All => select_values(attribute.missing_value().into()),

@@ -1,7 +1,8 @@
 //! The evaluator's view of a trace: access to span values and the parent-child tree.
 
-use std::collections::HashMap;
+use std::cell::OnceCell;
 
+use foldhash::{HashMap, HashMapExt};
 use smallvec::SmallVec;
 
 use crate::ast::{Attribute, Intrinsic, Relation, Scope};
@@ -81,11 +82,9 @@ pub struct AttributeValues<'a> {
 }
 
 impl<'a> From<Value<'a>> for AttributeValues<'a> {
+    #[inline]
     fn from(value: Value<'a>) -> Self {
-        let mut items = SmallVec::new();
-        if !matches!(value, Value::Nil) {
-            items.push(value);
-        }
+        let items = if matches!(value, Value::Nil) { SmallVec::new() } else { SmallVec::from_buf([value]) };
         Self { items, is_list: false }
     }
 }
@@ -94,6 +93,9 @@ impl AttributeValues<'_> {
     /// Returns a copy that borrows the strings.
     #[must_use]
     pub fn borrowed(&self) -> AttributeValues<'_> {
+        if let [value] = self.items.as_slice() {
+            return AttributeValues { is_list: self.is_list, ..value.borrowed().into() };
+        }
         AttributeValues { items: self.items.iter().map(Value::borrowed).collect(), is_list: self.is_list }
     }
 
@@ -107,36 +109,113 @@ impl AttributeValues<'_> {
     }
 }
 
-/// The parent-child structure of a trace. For structural operators, a span that is not connected to a root is
-/// not related to any other span.
-#[derive(Clone, Debug, Default)]
-pub struct TraceTree {
+/// The properties of a trace that depend on several spans. Each is computed on first use, because most queries need
+/// none of them. For structural operators, a span that is not connected to a root is not related to any other span.
+pub struct TraceTree<'a> {
+    spans: &'a dyn SpanSource,
+    headers: OnceCell<Vec<SpanHeader>>,
+    structure: OnceCell<TreeStructure>,
+    /// For each parent ID, the number of spans that have it.
+    child_counts: OnceCell<HashMap<[u8; 8], u32>>,
+    root: OnceCell<Option<usize>>,
+    duration_ns: OnceCell<i64>,
+}
+
+impl<'t> TraceTree<'t> {
+    /// Creates the tree of a trace.
+    #[must_use]
+    pub fn new(spans: &'t dyn SpanSource) -> Self {
+        Self {
+            spans,
+            headers: OnceCell::new(),
+            structure: OnceCell::new(),
+            child_counts: OnceCell::new(),
+            root: OnceCell::new(),
+            duration_ns: OnceCell::new(),
+        }
+    }
+
+    fn headers(&self) -> &[SpanHeader] {
+        self.headers
+            .get_or_init(|| (0..self.spans.span_count()).map(|span| self.spans.header(span)).collect())
+    }
+
+    pub(crate) fn structure(&self) -> &TreeStructure {
+        self.structure.get_or_init(|| TreeStructure::new(self.headers()))
+    }
+
+    /// Returns the parent of a span if it is in the trace. A chain of parents does not always reach a root:
+    /// it can end early or form a cycle.
+    #[must_use]
+    pub fn parent(&self, span: usize) -> Option<usize> {
+        self.structure().parents[span].map(|parent| parent as usize)
+    }
+
+    fn child_count(&self, span: usize) -> u32 {
+        let counts = self.child_counts.get_or_init(|| {
+            let mut counts = HashMap::with_capacity(self.headers().len());
+            self.headers().iter().for_each(|header| *counts.entry(header.parent_id).or_default() += 1);
+            counts
+        });
+        counts.get(&self.headers()[span].id).copied().unwrap_or(0)
+    }
+
+    fn duration_ns(&self) -> i64 {
+        *self.duration_ns.get_or_init(|| {
+            let start = self.headers().iter().map(|header| header.start_ns).min().unwrap_or(0);
+            let end = self.headers().iter().map(|header| header.end_ns).max().unwrap_or(0);
+            i64::try_from(end.saturating_sub(start)).unwrap_or(i64::MAX)
+        })
+    }
+
+    /// Returns the value of an attribute that depends on other spans of the trace.
+    pub(crate) fn attribute_values(&self, span: usize, attribute: &Attribute) -> AttributeValues<'t> {
+        let spans = self.spans;
+        let field = match attribute {
+            Attribute::Intrinsic(field) => *field,
+            Attribute::OfParent(inner) => {
+                let parent = self.parent(span);
+                return parent.map_or_else(AttributeValues::default, |parent| spans.values(parent, inner, 0));
+            }
+            Attribute::Named(..) => return AttributeValues::default(),
+        };
+        let root_value = |attribute: &Attribute| match *self.root.get_or_init(|| find_root(self.headers())) {
+            Some(root) => spans.values(root, attribute, 0),
+            None => Value::text("").into(),
+        };
+        let nested_set_value =
+            |field_index: usize| Value::Int(self.structure().nested_set[span][field_index]).into();
+        match field {
+            Intrinsic::ChildCount => Value::Int(i64::from(self.child_count(span))).into(),
+            Intrinsic::TraceDuration => Value::Duration(self.duration_ns()).into(),
+            Intrinsic::RootName => root_value(&Attribute::Intrinsic(Intrinsic::Name)),
+            Intrinsic::RootService => root_value(&service_name()),
+            Intrinsic::NestedSetLeft => nested_set_value(0),
+            Intrinsic::NestedSetRight => nested_set_value(1),
+            Intrinsic::NestedSetParent => nested_set_value(2),
+            _ => AttributeValues::default(),
+        }
+    }
+}
+
+/// The parent-child structure of a trace.
+pub(crate) struct TreeStructure {
     /// The index of each span's parent.
     parents: Vec<Option<u32>>,
-    /// For each span, the number of spans that have its ID as their parent ID.
-    child_counts: Vec<u32>,
     /// The spans that are connected to a root, in depth-first preorder.
     preorder: Vec<u32>,
     /// The nested set numbers of each span: left, right and the parent's left.
     nested_set: Vec<[i64; 3]>,
-    /// The root span with the longest duration.
-    root: Option<usize>,
-    duration_ns: i64,
 }
 
-impl TraceTree {
-    /// Builds the tree of a trace.
-    #[must_use]
-    pub fn new(spans: &dyn SpanSource) -> Self {
-        let headers: Vec<SpanHeader> = (0..spans.span_count()).map(|span| spans.header(span)).collect();
+impl TreeStructure {
+    fn new(headers: &[SpanHeader]) -> Self {
         // For each ID, the first non-server span and the first server span.
-        let mut by_id: HashMap<[u8; 8], [Option<u32>; 2], foldhash::fast::RandomState> = HashMap::default();
-        let mut children_by_parent_id: HashMap<[u8; 8], u32, foldhash::fast::RandomState> =
-            HashMap::default();
+        let mut by_id: HashMap<[u8; 8], [Option<u32>; 2]> = HashMap::with_capacity(headers.len());
         for (index, header) in headers.iter().enumerate() {
             by_id.entry(header.id).or_default()[usize::from(header.is_server)].get_or_insert(index as u32);
-            *children_by_parent_id.entry(header.parent_id).or_default() += 1;
         }
+
         let is_root = |header: &SpanHeader| header.parent_id == [0; 8];
         let parent = |index: usize, header: &SpanHeader| {
             let [client, server] = by_id.get(&header.parent_id).filter(|_| !is_root(header))?;
@@ -147,36 +226,25 @@ impl TraceTree {
         };
         let parents: Vec<Option<u32>> =
             headers.iter().enumerate().map(|(index, header)| parent(index, header)).collect();
-        let mut children: Vec<SmallVec<[u32; 2]>> = vec![SmallVec::new(); headers.len()];
+
+        let mut children: Vec<SmallVec<[u32; 4]>> = vec![SmallVec::new(); headers.len()];
         for (index, parent) in parents.iter().enumerate() {
             if let Some(parent) = parent {
                 children[*parent as usize].push(index as u32);
             }
         }
-        let mut tree = Self {
-            child_counts: headers
-                .iter()
-                .map(|header| children_by_parent_id.get(&header.id).copied().unwrap_or(0))
-                .collect(),
-            preorder: Vec::with_capacity(headers.len()),
-            nested_set: vec![[0; 3]; headers.len()],
-            root: None,
-            duration_ns: 0,
-            parents,
-        };
+
+        let preorder = Vec::with_capacity(headers.len());
+        let mut tree = Self { parents, preorder, nested_set: vec![[0; 3]; headers.len()] };
         let mut counter = 0;
         for root in (0..headers.len()).filter(|index| is_root(&headers[*index])) {
             tree.assign_nested_set(root, &children, &mut counter);
         }
-        tree.root = find_root(&headers);
-        let start = headers.iter().map(|header| header.start_ns).min().unwrap_or(0);
-        let end = headers.iter().map(|header| header.end_ns).max().unwrap_or(0);
-        tree.duration_ns = i64::try_from(end.saturating_sub(start)).unwrap_or(i64::MAX);
         tree
     }
 
     /// Assigns nested set numbers to a root and its descendants, and appends them to `preorder`.
-    fn assign_nested_set(&mut self, root: usize, children: &[SmallVec<[u32; 2]>], counter: &mut i64) {
+    fn assign_nested_set(&mut self, root: usize, children: &[SmallVec<[u32; 4]>], counter: &mut i64) {
         let mut next = || {
             *counter += 1;
             *counter
@@ -194,45 +262,6 @@ impl TraceTree {
                 self.nested_set[*span][1] = next();
                 path.pop();
             }
-        }
-    }
-
-    /// Returns the parent of a span if it is in the trace. A chain of parents does not always reach a root:
-    /// it can end early or form a cycle.
-    #[must_use]
-    pub fn parent(&self, span: usize) -> Option<usize> {
-        self.parents[span].map(|parent| parent as usize)
-    }
-
-    /// Returns the value of an attribute that depends on other spans of the trace.
-    pub(crate) fn attribute_values<'a>(
-        &self,
-        spans: &'a dyn SpanSource,
-        span: usize,
-        attribute: &Attribute,
-    ) -> AttributeValues<'a> {
-        let field = match attribute {
-            Attribute::Intrinsic(field) => *field,
-            Attribute::OfParent(inner) => {
-                let parent = self.parent(span);
-                return parent.map_or_else(AttributeValues::default, |parent| spans.values(parent, inner, 0));
-            }
-            Attribute::Named(..) => return AttributeValues::default(),
-        };
-        let root_value = |attribute: &Attribute| match self.root {
-            Some(root) => spans.values(root, attribute, 0),
-            None => Value::text("").into(),
-        };
-        let nested_set_value = |field_index: usize| Value::Int(self.nested_set[span][field_index]).into();
-        match field {
-            Intrinsic::ChildCount => Value::Int(i64::from(self.child_counts[span])).into(),
-            Intrinsic::TraceDuration => Value::Duration(self.duration_ns).into(),
-            Intrinsic::RootName => root_value(&Attribute::Intrinsic(Intrinsic::Name)),
-            Intrinsic::RootService => root_value(&service_name()),
-            Intrinsic::NestedSetLeft => nested_set_value(0),
-            Intrinsic::NestedSetRight => nested_set_value(1),
-            Intrinsic::NestedSetParent => nested_set_value(2),
-            _ => AttributeValues::default(),
         }
     }
 

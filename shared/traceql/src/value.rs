@@ -111,12 +111,14 @@ impl Kind {
 impl<'a> Value<'a> {
     /// Creates a borrowed string value.
     #[must_use]
+    #[inline]
     pub fn text(text: &'a str) -> Self {
         Self::Text(Cow::Borrowed(text))
     }
 
     /// Returns a copy that borrows the string, if any.
     #[must_use]
+    #[inline]
     pub fn borrowed(&self) -> Value<'_> {
         match self {
             Self::Text(text) => Value::text(text),
@@ -150,6 +152,7 @@ impl<'a> Value<'a> {
 
     /// Returns a numeric value as a float. Durations are in nanoseconds.
     #[must_use]
+    #[inline]
     pub fn number(&self) -> Option<f64> {
         match self {
             Self::Int(number) | Self::Duration(number) => Some(*number as f64),
@@ -159,6 +162,7 @@ impl<'a> Value<'a> {
     }
 
     /// Compares two numbers or two strings. Returns `None` for other types and for NaN.
+    #[inline]
     fn compare_ordered(&self, other: &Value<'_>) -> Option<Ordering> {
         match (self, other) {
             (Self::Int(a) | Self::Duration(a), Value::Int(b) | Value::Duration(b)) => Some(a.cmp(b)),
@@ -175,6 +179,7 @@ impl<'a> Value<'a> {
     /// Evaluates the comparison `self op other`. Returns false for incompatible types and for regex
     /// operators, which the caller must handle.
     #[must_use]
+    #[inline]
     pub fn holds(&self, op: Op, other: &Value<'_>) -> bool {
         let are_equal = match (self, other) {
             (Self::Bool(a), Value::Bool(b)) => Some(a == b),
@@ -216,6 +221,7 @@ impl<'a> Value<'a> {
         }
     }
 
+    #[inline]
     fn tag(&self) -> u8 {
         match self {
             Self::Nil => 0,
@@ -230,6 +236,7 @@ impl<'a> Value<'a> {
     }
 
     /// Returns the payload as 64 bits, or 0 for strings.
+    #[inline]
     fn bits(&self) -> u64 {
         match self {
             Self::Nil | Self::Text(_) => 0,
@@ -289,8 +296,12 @@ fn compare_int_to_float(integer: i64, float: f64) -> Option<Ordering> {
 }
 
 impl PartialEq for Value<'_> {
+    #[inline]
     fn eq(&self, other: &Self) -> bool {
-        self.cmp(other).is_eq()
+        match (self, other) {
+            (Self::Text(a), Self::Text(b)) => a == b,
+            _ => (self.tag(), self.bits()) == (other.tag(), other.bits()),
+        }
     }
 }
 

@@ -4,9 +4,10 @@
 pub(crate) mod build;
 mod check;
 mod json;
-mod schema;
 mod traces;
 mod utf8_repair;
+
+use tricord_otlp::schema;
 
 pub use check::validate_request;
 pub use json::to_protobuf;

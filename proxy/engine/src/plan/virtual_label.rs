@@ -154,8 +154,6 @@ pub fn rewrite_fragment(source: &LabeledSource, body: FragmentBody) -> Result<Op
         | B::TraceById(_)
         | B::TraceSearch(_)
         | B::Operations { .. }
-        | B::SpanTags { .. }
-        | B::SpanTagValues { .. }
         | B::Traceql(_)
         | B::TraceqlSeries(_)
         | B::TraceqlValues(_) => labeled(body, Labeling::Unchanged),

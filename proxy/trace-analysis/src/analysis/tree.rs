@@ -61,7 +61,8 @@ impl SpanTree {
     /// Builds the tree and appends placeholders for lost spans to `spans`. The parents of lost spans are
     /// unknown, so they start as roots.
     pub(super) fn new(spans: &mut Vec<AnalyzedSpan>, headers: &[SpanHeader]) -> Self {
-        let stored_tree = TraceqlTree::new(&HeadersOnlyTrace(headers));
+        let trace = HeadersOnlyTrace(headers);
+        let stored_tree = TraceqlTree::new(&trace);
         let mut parents: Vec<Option<u32>> =
             (0..headers.len()).map(|index| stored_tree.parent(index).map(|parent| parent as u32)).collect();
         add_lost_spans(spans, headers, &mut parents);

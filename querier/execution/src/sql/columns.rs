@@ -21,11 +21,6 @@ pub(super) fn row_indexes(rows: Option<&[u32]>, row_count: usize) -> Cow<'_, [u3
     rows.map_or_else(|| Cow::Owned((0..row_count as u32).collect()), Cow::Borrowed)
 }
 
-/// Returns the values at the given rows.
-pub(super) fn gather<T: Copy>(values: &[T], rows: &[u32]) -> Vec<T> {
-    rows.iter().map(|row| values[*row as usize]).collect()
-}
-
 pub(super) fn integer_array(values: Vec<i64>) -> ArrayRef {
     Arc::new(Int64Array::from(values))
 }

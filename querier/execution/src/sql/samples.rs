@@ -11,6 +11,7 @@ use foldhash::HashSet;
 use tricord_fragment::sql::{ScanColumn, TableColumn, TableScan};
 use tricord_fragment::{FragmentStats, QueryLimits};
 use tricord_model::downsampling::MAX_INTERVAL_MS;
+use tricord_model::row_list::gather;
 use tricord_model::{FloatHistogram, Labels, SeriesPoints, is_stale};
 use tricord_sql::datafusion::arrow::array::{ArrayRef, Float64Array};
 use tricord_sql::json;
@@ -21,8 +22,7 @@ use tricord_storage::{self as storage, StoreReader};
 use tricord_wire::Error;
 
 use super::columns::{
-    dictionary_array, gather, integer_array, row_indexes, text_array, time_array, unknown_column,
-    wanted_range,
+    dictionary_array, integer_array, row_indexes, text_array, time_array, unknown_column, wanted_range,
 };
 
 const FIRST_SLICE_MS: i64 = 60_000;

@@ -51,6 +51,7 @@ pub(super) fn scan(
 /// Converts the conditions of a scan into a predicate that skips blocks.
 pub(super) fn block_predicate(scan: &TableScan) -> BlockPredicate {
     let mut predicate = BlockPredicate::default().span_local(true);
+    let mut service = None;
     let mut trace_ids: Option<BTreeSet<TraceId>> = None;
     for condition in &scan.conditions {
         let ValueTest::OneOf(values) = &condition.test else { continue };
@@ -78,11 +79,14 @@ pub(super) fn block_predicate(scan: &TableScan) -> BlockPredicate {
         }
 
         if condition.column == ScanColumn::Table(TableColumn::ServiceName) && values.len() == 1 {
-            predicate = predicate.with_service(values.first().map(String::as_str));
+            service = values.first().map(String::as_str);
         }
     }
 
-    predicate.with_rollups(counts::required_resolution(scan)).with_trace_ids(trace_ids)
+    predicate
+        .with_service(service)
+        .with_rollups(counts::required_resolution(scan, service))
+        .with_trace_ids(trace_ids)
 }
 
 fn parse_trace_id(text: &str) -> Option<TraceId> {
@@ -139,10 +143,10 @@ impl DistinctSpansVisitor for SpanScan<'_> {
                     .chunks(TARGET_BLOCK_ROWS)
                     .try_for_each(|groups| self.push(&mut RollupRows(groups))))
             }
-            DistinctSpans::Block(block, rows) => {
-                self.spans += rows.len() as u64;
+            DistinctSpans::Block(block) => {
+                self.spans += block.rows().len() as u64;
                 let mut context_texts = std::mem::take(&mut self.context_texts);
-                let mut rows = BlockRows::new(block, rows, &mut context_texts);
+                let mut rows = BlockRows::new(block, &mut context_texts);
                 let flow = self.push(&mut rows);
 
                 // Storage must see the error, so that it can record which generation is corrupt.

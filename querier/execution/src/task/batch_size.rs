@@ -96,8 +96,6 @@ fn can_split_into_batches(body: &FragmentBody) -> bool {
             | FragmentBody::LogLines(_)
             | FragmentBody::LogSeries(_)
             | FragmentBody::LogStreams(_)
-            | FragmentBody::SpanTags { .. }
-            | FragmentBody::SpanTagValues { .. }
             | FragmentBody::TraceSearch(_)
             | FragmentBody::Traceql(_)
             | FragmentBody::TraceqlSeries(_)

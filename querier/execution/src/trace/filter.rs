@@ -1,12 +1,15 @@
 //! Matches spans and traces against search conditions, and extracts the fields that the conditions refer to.
 
 use tricord_fragment::trace::{SpanCondition, SpanField, TraceSummary};
+use tricord_model::row_list::{gather, retain_by, union};
 use tricord_model::{SpanRecord, with_regex_budget};
-use tricord_storage::traces::column;
+use tricord_storage as storage;
+use tricord_storage::traces::{AttributeScope, CellValue, ColumnId, SpanBlock};
 use tricord_traceql::value::format_duration;
 
 use super::super::{Error, invalid};
 use super::compare::CompiledCondition;
+use super::records::{time_since_start, to_int};
 use super::view::{
     self, EVENT_ATTRIBUTES, LINK_ATTRIBUTES, RESOURCE_ATTRIBUTES, RawAttribute, SCOPE_ATTRIBUTES,
     ScalarValue, ScalarValues, span,
@@ -46,21 +49,38 @@ impl ConditionFilter {
         Ok(Self { span_conditions, trace_conditions, selected_fields })
     }
 
-    /// Returns whether a block column is needed to match a span or to return it.
-    pub(super) fn reads_column(&self, name: &str) -> bool {
-        let is_kind_or_status = [column::KIND, column::CODE, column::MESSAGE].contains(&name);
-        let attribute_key = name.strip_prefix(|letter: char| letter.is_ascii_lowercase());
+    /// Returns whether a span attribute is needed to match a span or to return it.
+    pub(super) fn reads_attribute(&self, key: &str) -> bool {
+        self.selected_fields.iter().any(|field| {
+            matches!(field, SpanField::Span(other) | SpanField::Any(other) | SpanField::Anywhere(other) if other == key)
+        })
+    }
 
-        let is_read_by = |field: &SpanField| match field {
-            SpanField::Kind | SpanField::Status | SpanField::StatusMessage => is_kind_or_status,
-            SpanField::ParentId => true,
-            SpanField::Span(key) | SpanField::Any(key) => attribute_key == Some(key),
-            SpanField::Anywhere(key) => {
-                attribute_key == Some(key) || (is_kind_or_status && !is_plain_tag(key))
+    /// Removes the rows whose columns show that they do not satisfy a condition on a Jaeger tag.
+    pub(super) fn narrow_rows(
+        &self,
+        block: &SpanBlock<'_>,
+        mut rows: Vec<u32>,
+    ) -> Result<Vec<u32>, storage::Error> {
+        for compiled in self.span_conditions.iter().filter(|compiled| !compiled.matches(&[])) {
+            let SpanField::Anywhere(key) = &compiled.condition.field else { continue };
+            let wants_failures = key == "error" && !compiled.matches(&[ScalarValue::Bool(false)]);
+            if rows.is_empty() || !(is_plain_tag(key) || wants_failures) {
+                continue;
             }
-            _ => false,
-        };
-        name == column::NAME || self.selected_fields.iter().any(is_read_by)
+
+            let mut selected = Vec::new();
+            if wants_failures {
+                selected = rows_where(block, ColumnId::StatusCode, &rows, &|code| code.number() == 2)?;
+            }
+            for scope in AttributeScope::ALL {
+                let matches = |cell: CellValue<'_>| wants_failures || compiled.matches(&tag_values(cell));
+                selected =
+                    union(selected, &rows_where(block, ColumnId::Attribute(scope, key), &rows, &matches)?);
+            }
+            rows = selected;
+        }
+        Ok(rows)
     }
 
     /// Returns whether the span satisfies all span-level conditions.
@@ -134,8 +154,54 @@ impl ConditionFilter {
     }
 }
 
-fn to_int(number: u64) -> i64 {
-    i64::try_from(number).unwrap_or(i64::MAX)
+/// Returns a superset of those of `rows` that have a value which `matches` accepts. Each distinct value is tested once.
+fn rows_where(
+    block: &SpanBlock<'_>,
+    id: ColumnId<'_>,
+    rows: &[u32],
+    matches: &dyn Fn(CellValue<'_>) -> bool,
+) -> Result<Vec<u32>, storage::Error> {
+    let column = block.column(id)?;
+    if column.value_count() == 1 {
+        return Ok(Vec::new());
+    }
+
+    let is_match = |cell| cell != CellValue::Absent && (column.may_omit_values() || matches(cell));
+    let ColumnId::Attribute(scope @ (AttributeScope::Event | AttributeScope::Link), _) = id else {
+        let mut selected = rows.to_vec();
+        retain_by(&mut selected, &column.map_rows(rows, is_match), |is_match| is_match);
+        return Ok(selected);
+    };
+
+    let span_rows = block.member_rows(scope)?;
+    let mut members = Vec::from_iter(0..span_rows.len() as u32);
+    let passes = column.map_rows(&members, is_match);
+    retain_by(&mut members, &passes, |is_match| is_match);
+
+    let mut selected = gather(&span_rows, &members);
+    selected.dedup();
+    selected.retain(|row| rows.binary_search(row).is_ok());
+    Ok(selected)
+}
+
+/// Returns the values that a Jaeger tag search finds in an attribute.
+fn tag_values(cell: CellValue<'_>) -> ScalarValues<'_> {
+    let mut values = ScalarValues::new();
+    match cell {
+        CellValue::Absent => {}
+        CellValue::Text(text) => values.push(ScalarValue::Text(text)),
+        CellValue::Int(number) => values.push(ScalarValue::Int(number)),
+        CellValue::Float(number) => values.push(ScalarValue::Float(number)),
+        CellValue::Bool(flag) => values.push(ScalarValue::Bool(flag)),
+        CellValue::Bytes(any_value) => push_tag_values(any_value, &mut values),
+    }
+    values
+}
+
+fn push_tag_values<'a>(any_value: &'a [u8], out: &mut ScalarValues<'a>) {
+    view::push_scalars(any_value, out);
+    // Jaeger displays an array as one string, and users search for that string.
+    out.extend(view::is_list(any_value).then_some(ScalarValue::Other(any_value)));
 }
 
 /// Returns the TraceQL name of the span's kind.
@@ -210,7 +276,7 @@ fn for_each_attribute<'a>(
 }
 
 /// Returns the values of a field in one span. Trace-level fields have no values here.
-pub(super) fn field_values<'a>(field: &'a SpanField, record: &'a SpanRecord) -> ScalarValues<'a> {
+fn field_values<'a>(field: &'a SpanField, record: &'a SpanRecord) -> ScalarValues<'a> {
     let mut out = ScalarValues::new();
     let bytes: &'a [u8] = &record.span;
     let push_non_empty = |value: &'a str, out: &mut ScalarValues<'a>| {
@@ -231,10 +297,10 @@ pub(super) fn field_values<'a>(field: &'a SpanField, record: &'a SpanRecord) -> 
         SpanField::ScopeVersion => push_non_empty(view::text(&record.scope, 2), &mut out),
         SpanField::EventName => view::messages(bytes, span::EVENTS)
             .for_each(|event| push_non_empty(view::text(event, 2), &mut out)),
-        SpanField::EventTimeSinceStart => out.extend(view::messages(bytes, span::EVENTS).map(|event| {
-            let offset_ns = i128::from(view::number(event, 1)) - i128::from(record.start_ns);
-            ScalarValue::Int(offset_ns.clamp(i64::MIN.into(), i64::MAX.into()) as i64)
-        })),
+        SpanField::EventTimeSinceStart => out.extend(
+            view::messages(bytes, span::EVENTS)
+                .map(|event| ScalarValue::Int(time_since_start(view::number(event, 1), record.start_ns))),
+        ),
         SpanField::LinkTraceId => {
             out.extend(view::messages(bytes, span::LINKS).map(|link| ScalarValue::Id(view::bytes(link, 1))))
         }
@@ -247,11 +313,7 @@ pub(super) fn field_values<'a>(field: &'a SpanField, record: &'a SpanRecord) -> 
         SpanField::RootName | SpanField::RootServiceName | SpanField::TraceDuration => {}
         SpanField::Anywhere(key) => {
             push_synthetic_tags(key, record, &mut out);
-            for_each_attribute(field, record, &mut |attribute| {
-                view::push_scalars(attribute.value, &mut out);
-                // Jaeger displays an array as one string, and users search for that string.
-                out.extend(view::is_list(attribute.value).then_some(ScalarValue::Other(attribute.value)));
-            });
+            for_each_attribute(field, record, &mut |attribute| push_tag_values(attribute.value, &mut out));
         }
         _ => {
             for_each_attribute(field, record, &mut |attribute| view::push_scalars(attribute.value, &mut out))

@@ -1,8 +1,6 @@
 //! Evaluates TraceQL metrics queries on stored spans.
 
-mod rows;
-
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::{BTreeMap, HashSet};
 use std::ops::{ControlFlow, Range};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -11,25 +9,27 @@ use tricord_fragment::trace::TraceqlSeries;
 use tricord_fragment::{FragmentStats, QueryLimits};
 use tricord_model::TraceId;
 use tricord_series::StepGrid;
-use tricord_storage::{self as storage, traces::LongTraces};
+use tricord_storage as storage;
+use tricord_storage::traces::{LongTraces, SpanBlock, TraceRun};
 use tricord_traceql::SpanFilter;
-use tricord_traceql::ast::{Attribute, Body, Intrinsic, Metric, Series};
+use tricord_traceql::ast::{Attribute, Body, Intrinsic, Metric, Scope, Series};
 use tricord_traceql::metric::{PartialSeries, SpanAggregator};
 use tricord_traceql::referenced_attributes::metric_attributes;
-use tricord_traceql::rows::RowSet;
-use tricord_traceql::spans::TraceTree;
 
 use super::super::{Error, invalid, too_many_bytes};
+use super::batch::ScanBatch;
+use super::batch_columns::stored_scope;
 use super::large_traces::assemble_trace;
+use super::projection::Projection;
 use super::rollup;
 use super::search::{TRACE_REACH_NS, assembly_range, check_cancelled};
-use super::span_reader::{IsTraceCompleteFn, LookupRange, ScanBatch, SpanReader, block_predicate};
+use super::span_reader::{IsTraceCompleteFn, LookupRange, SpanReader, block_predicate};
 
 /// The state of a metrics query, which all of its batches share.
 pub(crate) struct MetricQuery {
     metric: Box<Metric>,
     /// The attributes that the query reads, or `None` if it reads all attributes.
-    attributes: Option<BTreeSet<Attribute>>,
+    projection: Option<Projection>,
     grid: StepGrid,
     exemplars: usize,
     is_weighted: bool,
@@ -65,7 +65,7 @@ impl MetricQuery {
 
         Ok(Self {
             metric,
-            attributes,
+            projection: attributes.map(Projection::new),
             grid: StepGrid::with_points(query.first_ns, query.step_ns, query.points as usize),
             exemplars: query.exemplars as usize,
             is_weighted,
@@ -206,48 +206,56 @@ impl MetricScan<'_> {
     ) -> Result<(), storage::Error> {
         let is_local = self.aggregator.is_span_local();
         let lookup = if is_local { LookupRange::SameWindow } else { LookupRange::Nearby };
-        // A comparison of individually filtered spans needs the rest of a trace only for its root.
-        let match_range = if self.aggregator.is_local_comparison() { self.query.range() } else { self.range };
-        let mut rows = batch.matching_rows(self.filter(), match_range)?;
+        let reads_columns = self.aggregator.needs_only_trace_columns();
+        let match_range = if reads_columns { self.query.range() } else { self.range };
+        let rows = batch.matching_rows(self.filter(), match_range)?;
 
-        let mut rows_by_weight: BTreeMap<u32, RowSet> = BTreeMap::new();
-        for (index, (id, trace_rows)) in batch.traces().iter().enumerate() {
-            if !trace_rows.clone().any(|row| rows.contains(row)) {
-                continue;
-            }
-
-            let weight = batch.trace_weights().and_then(|weights| weights.get(index)).copied().unwrap_or(1);
+        let mut rows_by_weight: BTreeMap<u32, Vec<u32>> = BTreeMap::new();
+        for TraceRun { id, weight, indexes, .. } in batch.trace_runs(&rows) {
             if weight > 1 {
-                self.stats.weighted_spans += trace_rows.len() as u64;
+                self.stats.weighted_spans += indexes.len() as u64;
             }
 
-            let extent = self.long_traces.get(id).copied();
-            if extent.is_some() || !is_complete(id, lookup)? {
+            let extent = self.long_traces.get(&id).copied();
+            if extent.is_some() || !is_complete(&id, lookup)? {
                 // Assemble the trace, so that no span is counted twice. If spans match independently, each span
                 // is counted in its own window.
                 let span_range = match is_local {
                     true => (self.range.0.max(window.start), self.range.1.min(window.end - 1)),
                     false => assembly_range(self.range, extent),
                 };
-                self.add_assembled(*id, span_range, weight)?;
-            } else if weight > 1 {
-                let weighted_rows =
-                    rows_by_weight.entry(weight).or_insert_with(|| RowSet::none(rows.row_count()));
-                trace_rows.clone().for_each(|row| weighted_rows.set(row, rows.contains(row)));
+                self.add_assembled(id, span_range, weight)?;
             } else {
-                continue;
+                let weighted_rows =
+                    rows_by_weight.entry(weight).or_insert_with(|| Vec::with_capacity(rows.len()));
+                weighted_rows.extend_from_slice(&rows[indexes]);
             }
-            trace_rows.clone().for_each(|row| rows.set(row, false));
         }
 
-        for (weight, rows) in
-            rows_by_weight.into_iter().chain([(1, rows)]).filter(|(_, rows)| !rows.is_empty())
-        {
+        for (weight, rows) in rows_by_weight {
             self.aggregator.set_multiplier(weight);
-            match is_local {
-                true => rows::add_spans(&mut self.aggregator, batch, rows)?,
-                false => rows::add_traces(&mut self.aggregator, self.query, batch, rows)?,
+            match batch.block() {
+                Some(block) if reads_columns && self.aggregator.is_comparison() => {
+                    self.aggregator.add_comparison_rows(batch, &rows, compared_attributes(block, &rows)?)?;
+                }
+                block if is_local || (reads_columns && block.is_some()) => {
+                    self.aggregator.add_rows(batch, &rows)?
+                }
+                _ => self.add_traces(batch, &rows)?,
             }
+        }
+        Ok(())
+    }
+
+    /// Adds the traces that have any of `rows`. They must be complete in the batch.
+    fn add_traces(&mut self, batch: &mut ScanBatch<'_>, rows: &[u32]) -> Result<(), storage::Error> {
+        let mut rows = self.aggregator.narrow_rows(batch, batch.trace_rows(&batch.trace_runs(rows)))?;
+        batch.retain_in_range(&mut rows, self.query.range())?;
+
+        let rows = batch.trace_rows(&batch.trace_runs(&rows));
+        for trace in batch.trace_runs(&rows) {
+            let projection = self.query.projection.as_ref();
+            batch.with_trace(projection, &rows[trace.indexes], |spans| self.aggregator.add_trace(spans))?;
         }
         Ok(())
     }
@@ -258,18 +266,28 @@ impl MetricScan<'_> {
             return Ok(());
         }
 
-        let attributes = self.query.attributes.as_ref();
+        let projection = self.query.projection.as_ref();
         let trace =
-            assemble_trace(self.source, &id, range, attributes, self.query.limits.max_bytes, &mut |_| {})?;
+            assemble_trace(self.source, &id, range, projection, self.query.limits.max_bytes, &mut |_| {})?;
 
         let aggregator = &mut self.aggregator;
         aggregator.set_multiplier(weight);
         trace.with_spans(|spans| match aggregator.is_span_local() {
             true => (0..spans.span_count()).for_each(|span| aggregator.add_span(spans, span)),
-            false => aggregator.add_trace(spans, &TraceTree::new(spans)),
+            false => aggregator.add_trace(spans),
         });
         Ok(())
     }
+}
+
+/// Returns the span, resource and scope attributes that any of `rows` has.
+fn compared_attributes(block: &SpanBlock<'_>, rows: &[u32]) -> Result<Vec<Attribute>, storage::Error> {
+    let mut attributes = Vec::new();
+    for scope in [Scope::Span, Scope::Resource, Scope::Instrumentation] {
+        let keys = block.attribute_keys(stored_scope(scope), rows)?;
+        attributes.extend(keys.into_iter().map(|key| Attribute::Named(scope, key.to_owned())));
+    }
+    Ok(attributes)
 }
 
 fn too_many_spans(metric: &Metric, limit: u64) -> Error {

@@ -67,7 +67,7 @@ impl OperationScan {
 
         let mut facts: Vec<SpanFacts> = Vec::new();
         let mut stats = FragmentStats::default();
-        source.visit_unordered_batches(range, &predicate, &mut |mut batch| {
+        source.visit_unordered_batches(range, &predicate, &mut |batch| {
             stats.spans += batch.count() as u64;
             self.scanned_spans.fetch_add(batch.count() as u64, Ordering::Relaxed);
             if self.check_limits(size_of_val(facts.as_slice())).is_err() || cancelled.load(Ordering::Relaxed)
@@ -76,9 +76,9 @@ impl OperationScan {
             }
 
             if query.is_estimate {
-                aggregator.totals.spans += batch.matching_rows(None, range)?.iter().count() as u64;
+                aggregator.totals.spans += batch.matching_rows(None, range)?.len() as u64;
             } else {
-                aggregator.reader.read_batch(&mut batch, range, &mut facts)?;
+                aggregator.reader.read_batch(&batch, range, &mut facts)?;
             }
             Ok(ControlFlow::Continue(()))
         })?;

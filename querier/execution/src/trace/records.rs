@@ -1,6 +1,5 @@
 //! Exposes stored span records to the TraceQL evaluator.
 
-use std::collections::BTreeSet;
 use std::mem::discriminant;
 
 use opentelemetry_proto::tonic::common::v1::{AnyValue, ArrayValue, KeyValue, any_value::Value as Any};
@@ -8,7 +7,7 @@ use prost::Message;
 use smallvec::SmallVec;
 use tricord_model::{SpanRecord, TraceId, span_weight};
 use tricord_traceql::ast::{Attribute, Intrinsic, Scope};
-use tricord_traceql::spans::{AttributeValues, SERVICE_NAME, SpanHeader, SpanSource, service_name};
+use tricord_traceql::spans::{AttributeValues, SERVICE_NAME, SpanHeader, SpanSource};
 use tricord_traceql::value::{Kind, Status, Value, format_duration};
 
 use super::view::{self, ScalarValue, ScalarValues, span};
@@ -16,16 +15,16 @@ use super::view::{self, ScalarValue, ScalarValues, span};
 /// The span records of one trace, or a single span.
 pub(super) struct RecordSpans<'a>(pub(super) &'a [SpanRecord]);
 
-fn to_int(number: u64) -> i64 {
+pub(super) fn to_int(number: u64) -> i64 {
     i64::try_from(number).unwrap_or(i64::MAX)
 }
 
-fn span_id_value(bytes: &[u8]) -> Value<'static> {
+pub(super) fn span_id_value(bytes: &[u8]) -> Value<'static> {
     Value::Text(hex::encode(bytes).into())
 }
 
 /// Formats a trace ID as hex without leading zeros.
-fn trace_id_value(bytes: &[u8]) -> Value<'static> {
+pub(super) fn trace_id_value(bytes: &[u8]) -> Value<'static> {
     Value::Text(hex::encode(bytes).trim_start_matches('0').to_owned().into())
 }
 
@@ -46,19 +45,14 @@ pub(super) fn intrinsic_from_header(
     })
 }
 
-/// Returns the columns that a projection needs: `attributes` plus the name, status and service, which every
-/// result includes. Intrinsics that the span header supplies are excluded.
-pub(super) fn required_columns(attributes: &BTreeSet<Attribute>) -> BTreeSet<Attribute> {
-    let always_needed = [Intrinsic::Name, Intrinsic::Status].map(Attribute::Intrinsic);
-    let mut needed: BTreeSet<Attribute> =
-        attributes.iter().cloned().chain(always_needed).chain([service_name()]).collect();
-    needed.retain(|attribute| match attribute {
-        Attribute::Intrinsic(field) => {
-            intrinsic_from_header(&TraceId::default(), &SpanHeader::default(), *field).is_none()
-        }
-        _ => true,
-    });
-    needed
+/// Returns the parent ID of a span, which is all zeros if it is missing or invalid.
+pub(super) fn parent_id(record: &SpanRecord) -> [u8; 8] {
+    span::parent(&record.span).and_then(|id| id.try_into().ok()).unwrap_or_default()
+}
+
+/// Returns the time from the start of a span to an event, in nanoseconds.
+pub(super) fn time_since_start(event_ns: u64, start_ns: u64) -> i64 {
+    (i128::from(event_ns) - i128::from(start_ns)).clamp(i64::MIN.into(), i64::MAX.into()) as i64
 }
 
 /// Decodes an `AnyValue`. Maps and byte strings yield no values because TraceQL cannot compare them.
@@ -89,11 +83,6 @@ fn find_attribute<'a>(message: &'a [u8], field_number: u32, key: &str) -> Option
 }
 
 impl RecordSpans<'_> {
-    /// Returns a resource attribute in its original type.
-    pub(super) fn resource_attribute(&self, index: usize, key: &str) -> AttributeValues<'_> {
-        find_attribute(&self.0[index].resource, view::RESOURCE_ATTRIBUTES, key).unwrap_or_default()
-    }
-
     fn event_or_link(&self, span: usize, scope: Scope, member: usize) -> &[u8] {
         let list_field = if scope == Scope::Event { span::EVENTS } else { span::LINKS };
         view::messages(&self.0[span].span, list_field).nth(member).unwrap_or_default()
@@ -116,8 +105,7 @@ impl RecordSpans<'_> {
             }
             Intrinsic::EventTimeSinceStart => {
                 let event_ns = view::number(self.event_or_link(index, Scope::Event, member), 1);
-                let offset_ns = i128::from(event_ns) - i128::from(record.start_ns);
-                Value::Duration(offset_ns.clamp(i64::MIN.into(), i64::MAX.into()) as i64)
+                Value::Duration(time_since_start(event_ns, record.start_ns))
             }
             Intrinsic::LinkTraceId => {
                 trace_id_value(view::bytes(self.event_or_link(index, Scope::Link, member), 1))
@@ -156,13 +144,9 @@ impl SpanSource for RecordSpans<'_> {
 
     fn header(&self, span: usize) -> SpanHeader {
         let record = &self.0[span];
-        let mut parent = [0; 8];
-        if let Some(Ok(id)) = span::parent(&record.span).map(<[u8; 8]>::try_from) {
-            parent = id;
-        }
         SpanHeader {
             id: record.span_id,
-            parent_id: parent,
+            parent_id: parent_id(record),
             is_server: span::kind_number(&record.span) == 2,
             start_ns: record.start_ns,
             end_ns: record.end_ns,
@@ -219,7 +203,7 @@ impl SpanSource for RecordSpans<'_> {
 }
 
 /// Returns an attribute of a resource or instrumentation scope.
-fn context_values<'a>(scope: Scope, key: &str, message: &'a [u8]) -> AttributeValues<'a> {
+pub(super) fn context_values<'a>(scope: Scope, key: &str, message: &'a [u8]) -> AttributeValues<'a> {
     match scope {
         // Every resource has a service name, which may be empty.
         Scope::Resource if key == SERVICE_NAME => Value::text(view::service(message)).into(),
@@ -230,19 +214,9 @@ fn context_values<'a>(scope: Scope, key: &str, message: &'a [u8]) -> AttributeVa
     }
 }
 
-/// Like [`context_values`], but returns owned values.
-pub(super) fn owned_context_values(scope: Scope, key: &str, message: &[u8]) -> AttributeValues<'static> {
-    context_values(scope, key, message).into_owned()
-}
-
 /// Returns the name or version of an instrumentation scope.
-fn scope_field(field: Intrinsic, scope: &[u8]) -> Value<'_> {
+pub(super) fn scope_field(field: Intrinsic, scope: &[u8]) -> Value<'_> {
     Value::text(view::text(scope, if field == Intrinsic::ScopeName { 1 } else { 2 }))
-}
-
-/// Like [`scope_field`], but returns an owned value.
-pub(super) fn owned_scope_field(field: Intrinsic, scope: &[u8]) -> AttributeValues<'static> {
-    scope_field(field, scope).into_owned().into()
 }
 
 fn to_any_value(value: &Value<'_>) -> AnyValue {

@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use foldhash::fast::RandomState;
 use tricord_model::{HeadSampling, SamplingThreshold, SpanRecord, TraceId};
 use tricord_storage::traces::{
-    BlockPredicate, RandomnessSource, SamplingDecision, is_selected_by_hash, sampling_weight,
+    BlockPredicate, RandomnessSource, SamplingDecision, TraceRun, is_selected_by_hash, sampling_weight,
 };
 use tricord_storage::{self as storage, StoreReader};
 use tricord_traceql::sampling::SamplingRules;
@@ -15,6 +15,7 @@ use tricord_traceql::spans::{SpanSource, TraceTree, service_name};
 use tricord_traceql::value::Value;
 
 use super::large_traces::assemble_trace;
+use super::projection::Projection;
 use super::records::RecordSpans;
 use super::search::TRACE_REACH_NS;
 use super::span_reader::{LookupRange, SpanReader};
@@ -34,7 +35,7 @@ pub struct RuleStats {
     pub traces: u64,
     /// Number of matched traces that are kept.
     pub kept_traces: u64,
-    /// Size of the traces' spans, as they were received.
+    /// Size of the traces' spans in OTLP's protobuf encoding.
     pub bytes: u64,
     /// The part of `bytes` that is kept.
     pub kept_bytes: u64,
@@ -170,7 +171,7 @@ pub fn evaluate_rules(
 ) -> Result<SamplingResult, storage::Error> {
     let source: &dyn SpanReader = reader;
     let assembly_range = (range.0.saturating_sub(TRACE_REACH_NS), range.1.saturating_add(TRACE_REACH_NS));
-    let attributes = rules.referenced_attributes();
+    let projection = Projection::new(rules.referenced_attributes());
     let default_threshold = rules.default_threshold();
     let mut sampler = TraceSampler {
         reader,
@@ -192,9 +193,10 @@ pub fn evaluate_rules(
                 return Err(storage::Error::Cancelled);
             }
 
-            for (id, rows) in batch.traces().into_owned() {
+            let rows = batch.matching_rows(None, (0, u64::MAX))?;
+            for TraceRun { id, indexes, .. } in batch.trace_runs(&rows) {
                 if is_complete(&id, LookupRange::Nearby)? {
-                    let spans = batch.spans(rows)?;
+                    let spans = batch.spans(&rows[indexes], &|_| true)?;
                     let bytes = spans.iter().map(|span| span.span.len() as u64).sum();
                     let head = spans.iter().fold(None, |known, span| Some(merge_head_sampling(known, span)));
                     sampler.add(&id, &RecordSpans(&spans), bytes, head.unwrap_or_default())?;
@@ -205,7 +207,7 @@ pub fn evaluate_rules(
                         source,
                         &id,
                         assembly_range,
-                        Some(&attributes),
+                        Some(&projection),
                         MAX_TRACE_BYTES,
                         &mut |span| {
                             bytes += span.span.len() as u64;

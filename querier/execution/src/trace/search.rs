@@ -24,12 +24,13 @@ use tricord_model::{ShardId, SpanRecord, TraceId};
 use tricord_storage as storage;
 use tricord_storage::traces::LongTraces;
 pub(super) use tricord_storage::traces::TRACE_REACH_NS;
+use tricord_traceql::columns::SpanColumns as _;
 use tricord_wire::ErrorKind;
 
 use super::super::Error;
+use super::batch::ScanBatch;
 use super::large_traces::assemble_trace;
-use super::projected_columns::ProjectedColumns;
-use super::span_reader::{IsTraceCompleteFn, LookupRange, ScanBatch, SpanReader};
+use super::span_reader::{IsTraceCompleteFn, LookupRange, SpanReader};
 pub(super) use conditions::ConditionMatcher;
 pub(super) use matcher::{SpanMatches, TraceMatcher};
 use newest::{DeferredTrace, NewestTraces};
@@ -78,13 +79,28 @@ pub(crate) struct TraceSearch {
     scanned_spans: AtomicU64,
 }
 
-/// A trace that has a span which may match in the current block.
+/// The traces that have a span which may match in the current block.
+#[derive(Default)]
+struct Candidates {
+    /// Newest first.
+    traces: Vec<Candidate>,
+    /// The rows that the matcher selected.
+    selected_rows: Vec<u32>,
+    /// All rows of the traces.
+    rows: Vec<u32>,
+}
+
 struct Candidate {
     id: TraceId,
-    /// The earliest start of `rows`.
+    /// The earliest start of its rows.
     start_ns: u64,
-    rows: Range<usize>,
-    matches: SpanMatches,
+    /// Its part of [`Candidates::selected_rows`].
+    selected_indexes: Range<usize>,
+    /// Its part of [`Candidates::rows`].
+    indexes: Range<usize>,
+    has_root: bool,
+    /// Whether it can match without spans from other batches.
+    may_match: bool,
 }
 
 impl TraceSearch {
@@ -171,15 +187,17 @@ impl TraceSearch {
         long_traces: &LongTraces,
         is_complete: IsTraceCompleteFn<'_>,
     ) -> Result<(), storage::Error> {
-        let mut projection = ProjectedColumns::new(Some(self.matcher.attributes()));
+        let Candidates { traces, selected_rows, rows } = self.find_candidates(batch)?;
 
-        for Candidate { id, start_ns, rows, matches } in self.find_candidates(batch)? {
-            if !self.could_include(start_ns) || self.has_failed() {
+        for Candidate { id, start_ns, selected_indexes, indexes, has_root, may_match } in traces {
+            if !self.could_include(start_ns) || self.cancelled.load(Ordering::Relaxed) {
                 break;
             }
+            let Some(matches) = self.matcher.match_rows(batch, &selected_rows[selected_indexes])? else {
+                continue;
+            };
 
             // A short root span can precede the rest of its trace by hours, for example across a message queue.
-            let has_root = rows.clone().any(|row| batch.is_root(row));
             let may_have_older_root = !has_root && !is_complete(&id, LookupRange::Older)?;
             let extent = long_traces.get(&id).copied();
 
@@ -188,33 +206,59 @@ impl TraceSearch {
                 let trace =
                     DeferredTrace { shards: shards.to_vec(), id, start_ns, span_range, may_have_older_root };
                 self.defer(source, trace)?;
+            } else if !may_match {
+                continue;
             } else if self.matcher.needs_evaluation() {
-                let summary = projection
-                    .with_trace(batch, id, rows, |spans| self.matcher.evaluate(&id, spans, matches))?;
+                let summary = batch.with_trace(Some(self.matcher.projection()), &rows[indexes], |spans| {
+                    self.matcher.evaluate(&id, spans, matches)
+                })?;
                 summary.into_iter().for_each(|trace| self.add(trace));
             } else {
                 self.add(TraceSummary { trace_id: id.0, start_ns, ..TraceSummary::default() });
+            }
+
+            if self.has_failed() {
+                break;
             }
         }
         Ok(())
     }
 
-    /// Returns the candidates of a batch that could still enter the result, newest first.
-    fn find_candidates(&self, batch: &mut ScanBatch<'_>) -> Result<Vec<Candidate>, storage::Error> {
-        let mut candidates = Vec::new();
-        let prefiltered = batch.matching_rows(self.matcher.prefilter(), self.matcher.range())?;
+    /// Returns the candidates of a batch that could still enter the result.
+    fn find_candidates(&self, batch: &ScanBatch<'_>) -> Result<Candidates, storage::Error> {
+        let selected_rows = self.matcher.select_rows(batch)?;
+        if selected_rows.is_empty() {
+            return Ok(Candidates::default());
+        }
 
-        for (id, rows) in batch.traces_with_rows(&prefiltered) {
-            let start_ns = rows.clone().map(|row| batch.start_ns(row)).min().unwrap_or(0);
-            if self.could_include(start_ns)
-                && let Some(matches) = self.matcher.match_rows(batch, rows.clone(), &prefiltered)?
-            {
-                candidates.push(Candidate { id, start_ns, rows, matches });
+        let selected = batch.trace_runs(&selected_rows);
+        let rows = batch.trace_rows(&selected);
+        let start_times = batch.start_ns(&rows)?;
+        let parents = batch.parent_ids(&rows);
+        let narrowed = self.matcher.narrow_rows(batch, rows.clone())?;
+        let mut narrowed = narrowed.as_slice();
+
+        let mut traces = Vec::new();
+        for (selected, whole) in selected.into_iter().zip(batch.trace_runs(&rows)) {
+            let indexes = whole.indexes;
+            let narrowed_count = narrowed.iter().take_while(|row| **row <= rows[indexes.end - 1]).count();
+            narrowed = &narrowed[narrowed_count..];
+
+            let start_ns = start_times[indexes.clone()].iter().copied().min().unwrap_or(0);
+            if self.could_include(start_ns) {
+                traces.push(Candidate {
+                    id: whole.id,
+                    start_ns,
+                    selected_indexes: selected.indexes,
+                    has_root: parents[indexes.clone()].contains(&[0; 8]),
+                    indexes,
+                    may_match: narrowed_count > 0,
+                });
             }
         }
 
-        candidates.sort_unstable_by_key(|candidate| (Reverse(candidate.start_ns), candidate.id));
-        Ok(candidates)
+        traces.sort_unstable_by_key(|candidate| (Reverse(candidate.start_ns), candidate.id));
+        Ok(Candidates { traces, selected_rows, rows })
     }
 
     fn defer(&self, source: &dyn SpanReader, trace: DeferredTrace) -> Result<(), storage::Error> {
@@ -240,9 +284,9 @@ impl TraceSearch {
         let read = |range: (u64, u64)| {
             let mut matches = SpanMatches::default();
             let mut on_span = |span: &SpanRecord| self.matcher.observe_span(span, &mut matches);
-            let attributes = Some(self.matcher.attributes());
+            let projection = Some(self.matcher.projection());
             let assembled =
-                assemble_trace(source, &trace.id, range, attributes, self.limits.max_bytes, &mut on_span);
+                assemble_trace(source, &trace.id, range, projection, self.limits.max_bytes, &mut on_span);
             assembled.map(|assembled| (assembled, matches))
         };
         let (mut assembled, mut matches) = read(trace.span_range)?;

@@ -1,5 +1,6 @@
 //! Tests for trace search on in-memory spans, including the queries of Jaeger's storage suite.
 
+mod columns;
 mod fragments;
 mod indexed_lists;
 mod large_traces;
@@ -17,13 +18,14 @@ use opentelemetry_proto::tonic::trace::v1::{Span, Status, span::Event, span::Lin
 use prost::Message;
 use tricord_fragment::QueryLimits;
 use tricord_fragment::trace::{
-    ComparisonOp, ConditionValue, SearchQuery, SpanCondition, SpanField, TraceSummary,
+    ComparisonOp, ConditionValue, SearchQuery, SpanCondition, SpanField, TraceSummary, TraceqlValues,
 };
 use tricord_model::{SpanRecord, TraceId};
 
+use super::batch::ScanBatch;
 use super::filter::ConditionFilter;
 use super::search::{ConditionMatcher, ScanResult, TraceMatcher, TraceSearch};
-use super::span_reader::{BatchVisitor, ScanBatch, SpanReader};
+use super::span_reader::{BatchVisitor, SpanReader};
 use super::{lists, search};
 use tricord_storage::{
     self as storage,
@@ -148,6 +150,13 @@ fn run_search(source: &dyn SpanReader, matcher: impl TraceMatcher + 'static) -> 
 
 fn find(source: &dyn SpanReader, query: &SearchQuery) -> Vec<TraceSummary> {
     run_search(source, ConditionMatcher::new(query).unwrap()).items
+}
+
+/// Lists the values of an attribute, or the attribute names if it is empty.
+fn list(source: &dyn SpanReader, attribute: &str, query: &str) -> Vec<String> {
+    let (attribute, query) = (attribute.to_owned(), query.to_owned());
+    let query = TraceqlValues { attribute, query, start_ns: 0, end_ns: 0, limit: 0 };
+    lists::traceql_values(source, &query, &AtomicBool::new(false)).unwrap().items
 }
 
 fn rich_span() -> SpanRecord {
@@ -361,21 +370,15 @@ fn lists_tags_and_values() {
         with_service("pay", &span(2, 2, 0, 5)),
         with_service("pay", &span(3, 2, 0, 6)),
     ]);
-    let cancelled = AtomicBool::new(false);
-    let tags = lists::tags(&source, (0, 0), None, &cancelled).unwrap().items;
+    let tags = list(&source, "", "{}");
     for tag in ["resource\0service.name", "span\0http.status_code", "event\0level"] {
         assert!(tags.iter().any(|found| found == tag), "{tag:?} is not in {tags:?}");
     }
-    let values = |field: SpanField, conditions: &[SpanCondition]| {
-        let filter = ConditionFilter::new(conditions, &[]).unwrap();
-        lists::tag_values(&source, &field, &filter, (0, 0), 0, &cancelled).unwrap().items
-    };
-    assert_eq!(values(SpanField::Resource("service.name".into()), &[]), ["string\0pay", "string\0shop"]);
-    assert_eq!(values(SpanField::Span("http.status_code".into()), &[]), ["int\u{0}503"]);
-    assert_eq!(values(SpanField::Status, &[]), ["keyword\0error", "keyword\0unset"]);
-    assert_eq!(values(SpanField::RootServiceName, &[]), ["string\0pay"]);
-    let failed = condition(SpanField::Status, ComparisonOp::Equal, ConditionValue::Text("error".into()));
-    assert_eq!(values(SpanField::Name, &[failed]), ["string\0op-1"]);
+    assert_eq!(list(&source, "resource.service.name", "{}"), ["string\0pay", "string\0shop"]);
+    assert_eq!(list(&source, "span.http.status_code", "{}"), ["int\u{0}503"]);
+    assert_eq!(list(&source, "status", "{}"), ["keyword\0error", "keyword\0unset"]);
+    assert_eq!(list(&source, "rootServiceName", "{}"), ["string\0pay"]);
+    assert_eq!(list(&source, "name", "{ status = error }"), ["string\0op-1"]);
 }
 
 #[test]

@@ -1,9 +1,8 @@
 //! Evaluates TraceQL searches on single traces.
 
-use std::collections::BTreeSet;
-
 use tricord_fragment::trace::{MatchedSpan, SpanSet, TraceSummary, TraceqlSearch};
 use tricord_model::TraceId;
+use tricord_storage as storage;
 use tricord_traceql::SpanFilter;
 use tricord_traceql::ast::{Attribute, Body, Intrinsic, Stage};
 use tricord_traceql::referenced_attributes::stage_attributes;
@@ -13,6 +12,8 @@ use tricord_traceql::spans::{SpanSource, TraceTree};
 use tricord_traceql::value::Value;
 
 use super::super::{Error, invalid};
+use super::batch::ScanBatch;
+use super::projection::Projection;
 use super::records::encode_key_value;
 use super::search::{
     MAX_SPANS_PER_TRACE, SpanMatches, TRACE_REACH_NS, TraceMatcher, end_or_unbounded, summarize_trace,
@@ -30,7 +31,7 @@ pub(super) struct TraceqlMatcher {
     query: TraceqlSearch,
     pipeline: SpansetPipeline,
     selection: SelectedAttributes,
-    attributes: BTreeSet<Attribute>,
+    projection: Projection,
 }
 
 impl TraceMatcher for TraceqlMatcher {
@@ -47,8 +48,12 @@ impl TraceMatcher for TraceqlMatcher {
         self.pipeline.required_filter()
     }
 
-    fn attributes(&self) -> &BTreeSet<Attribute> {
-        &self.attributes
+    fn projection(&self) -> &Projection {
+        &self.projection
+    }
+
+    fn narrow_rows(&self, batch: &ScanBatch<'_>, rows: Vec<u32>) -> Result<Vec<u32>, storage::Error> {
+        self.pipeline.narrow_rows(batch, rows)
     }
 
     fn can_match_outside_range(&self) -> bool {
@@ -85,11 +90,11 @@ impl TraceqlMatcher {
             query: query.clone(),
             pipeline: SpansetPipeline::new(&stages),
             selection: SelectedAttributes::new(&stages),
-            attributes: stage_attributes(&stages),
+            projection: Projection::new(stage_attributes(&stages)),
         })
     }
 
-    fn build_span_set(&self, set: Spanset, source: &dyn SpanSource, tree: &TraceTree) -> SpanSet {
+    fn build_span_set(&self, set: Spanset, source: &dyn SpanSource, tree: &TraceTree<'_>) -> SpanSet {
         let max_spans = self.query.spans_per_set.min(MAX_SPANS_PER_TRACE) as usize;
         let total = u32::try_from(set.spans.len()).unwrap_or(u32::MAX);
         let spans = set
@@ -101,7 +106,7 @@ impl TraceqlMatcher {
         SpanSet { spans: spans.collect(), total, attributes }
     }
 
-    fn build_matched_span(&self, index: usize, source: &dyn SpanSource, tree: &TraceTree) -> MatchedSpan {
+    fn build_matched_span(&self, index: usize, source: &dyn SpanSource, tree: &TraceTree<'_>) -> MatchedSpan {
         let header = source.header(index);
         let mut span = MatchedSpan {
             span_id: header.id,

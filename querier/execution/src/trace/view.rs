@@ -124,18 +124,6 @@ pub(super) enum ScalarValue<'a> {
     Other(&'a [u8]),
 }
 
-impl ScalarValue<'_> {
-    /// Returns the type name that tag value lists report.
-    pub(super) fn type_name(&self) -> &'static str {
-        match self {
-            Self::Text(_) | Self::Id(_) | Self::Other(_) => "string",
-            Self::Int(_) => "int",
-            Self::Float(_) => "float",
-            Self::Bool(_) => "bool",
-        }
-    }
-}
-
 impl std::fmt::Display for ScalarValue<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {

@@ -1,7 +1,12 @@
 //! Fixed-width integers stored as byte planes: all least significant bytes first, then the next bytes, and so
 //! on.
 
+use tricord_model::row_list::gather;
+
 use crate::Error;
+
+/// Reading an integer at a given index costs as much as reading this many consecutive ones.
+const RANDOM_ACCESS_COST: usize = 3;
 
 /// The location and width of an integer array within a section.
 #[derive(Clone, Copy, Debug)]
@@ -69,6 +74,25 @@ impl BytePlanes {
     pub(crate) fn to_vec(self, section: &[u8]) -> Vec<u64> {
         let mut numbers = vec![0; self.count];
         self.read_into(section, 0, &mut numbers);
+        numbers
+    }
+
+    /// Returns the integers at ascending indexes.
+    pub(crate) fn gather(self, section: &[u8], indexes: &[u32]) -> Vec<u64> {
+        if indexes.len() == self.count {
+            return self.to_vec(section);
+        }
+        if self.width > RANDOM_ACCESS_COST && indexes.len() * RANDOM_ACCESS_COST > self.count {
+            return gather(&self.to_vec(section), indexes);
+        }
+
+        let mut numbers = vec![0; indexes.len()];
+        for plane in 0..self.width {
+            let bytes = &section[self.start + plane * self.count..][..self.count];
+            for (number, index) in numbers.iter_mut().zip(indexes) {
+                *number |= u64::from(bytes[*index as usize]) << (8 * plane);
+            }
+        }
         numbers
     }
 

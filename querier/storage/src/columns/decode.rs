@@ -176,6 +176,11 @@ impl<'a> ColumnReader<'a> {
         Ok(())
     }
 
+    /// Returns the number of values in a column.
+    pub(crate) fn value_count(&self, column: u32) -> u32 {
+        self.columns.get(column as usize).map_or(0, |column| column.count as u32)
+    }
+
     /// Returns a code for a value if its column has few distinct values. Values with equal codes are equal.
     pub(crate) fn value_code(&mut self, column: u32, position: u32) -> Result<Option<u16>, Error> {
         let (sections, values, index) = self.resolve(column, position)?;

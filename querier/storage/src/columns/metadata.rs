@@ -6,7 +6,7 @@
 //! planes). A shape is the list of names that a row has. The values of a name are in a
 //! [column frame](super::column_frame).
 
-mod compact_column;
+mod codes;
 mod shared_text;
 
 use std::collections::HashMap;
@@ -17,7 +17,6 @@ use foldhash::fast::RandomState;
 use smallvec::SmallVec;
 use tricord_model::codec::Reader;
 use tricord_model::logs::frame::{self, EncodedFrame};
-use xxhash_rust::xxh3::xxh3_64;
 
 use super::check_version;
 use super::column_frame::{ColumnFrameWriter, LazyColumn, read_column};
@@ -25,15 +24,11 @@ use super::decode::ColumnReader;
 use super::frame_builder::{Compression, FrameBuilder, byte_width};
 use super::row_index::RowIndex;
 use crate::Error;
-pub(crate) use compact_column::CompactColumn;
 pub(crate) use shared_text::ColumnValue;
 
 const VERSION: u8 = 1;
 /// Maximum number of pairs in a block.
 pub(crate) const MAX_PAIRS: usize = 16 << 20;
-
-/// Slots in the cache that deduplicates the recent values of a column.
-const RECENT_VALUE_SLOTS: usize = 256;
 
 /// The metadata of a block's rows. A column is decompressed on first access.
 #[derive(Debug)]
@@ -56,15 +51,6 @@ impl NameSet {
     pub fn is_empty(&self) -> bool {
         !self.0.contains(&true)
     }
-}
-
-/// A dictionary-encoded column.
-#[derive(Clone, Debug, Default)]
-pub struct DictionaryColumn {
-    /// For each row, the index of its value plus one, or 0 if the row has no value.
-    pub codes: Vec<u32>,
-    /// The dictionary, which may contain duplicates.
-    pub values: Vec<String>,
 }
 
 /// A reusable buffer for the metadata of one row.
@@ -163,63 +149,6 @@ impl<'a> MetadataReader<'a> {
     /// Selects the rows that will be read next.
     pub fn seek(&mut self, rows: Range<usize>) {
         self.row_index.seek(rows);
-    }
-
-    /// Returns the first value for the index of a name in each of the ascending `rows`.
-    pub(crate) fn column_at(
-        &mut self,
-        name_index: usize,
-        rows: impl ExactSizeIterator<Item = usize>,
-    ) -> Result<DictionaryColumn, Error> {
-        let counts = self.value_counts(name_index);
-        let reader = self.columns[name_index].open()?;
-        let value_codes = reader.value_codes(0)?;
-        let is_in_every_row = counts.iter().all(|count| *count == 1);
-
-        let (mut codes_by_value_code, mut text, mut position): (Vec<u32>, Vec<u8>, u32) = Default::default();
-        let mut column = DictionaryColumn { codes: vec![0; rows.len()], values: Vec::new() };
-        let mut recent = [0u32; RECENT_VALUE_SLOTS];
-        let mut next_row = 0;
-        for (row, code) in rows.zip(&mut column.codes) {
-            if row > next_row {
-                position += match is_in_every_row {
-                    true => (row - next_row) as u32,
-                    false => self.row_index.sum_by_shape(next_row..row, &counts),
-                };
-            }
-            next_row = row + 1;
-
-            let count = if is_in_every_row { 1 } else { counts[self.row_index.shape(row)] };
-            if count == 0 {
-                continue;
-            }
-
-            let value_code = value_codes.get(position as usize).map(|value_code| usize::from(*value_code));
-            *code =
-                value_code.and_then(|value_code| codes_by_value_code.get(value_code)).copied().unwrap_or(0);
-            if *code == 0 {
-                text.clear();
-                reader.append_value(0, position, 0, &mut text)?;
-                let value = std::str::from_utf8(&text)
-                    .map_err(|_| Error::corrupt("metadata column is not valid UTF-8"))?;
-
-                // Integer columns may have no codes but usually have few distinct values, so deduplicate by
-                // hash.
-                let slot = &mut recent[xxh3_64(&text) as usize % RECENT_VALUE_SLOTS];
-                if (*slot as usize).checked_sub(1).is_none_or(|index| column.values[index] != value) {
-                    column.values.push(value.to_owned());
-                    *slot = column.values.len() as u32;
-                }
-                *code = *slot;
-
-                if let Some(value_code) = value_code {
-                    codes_by_value_code.resize(codes_by_value_code.len().max(value_code + 1), 0);
-                    codes_by_value_code[value_code] = *code;
-                }
-            }
-            position += count;
-        }
-        Ok(column)
     }
 
     /// Returns the number of values that the rows of each shape have for a name.

@@ -97,20 +97,9 @@ impl RowIndex {
         self.planes.get(&self.row_shapes, row) as usize
     }
 
-    /// Returns the result of `convert` for the shape of each row, in row order.
-    pub(crate) fn map_shapes<T>(&self, mut convert: impl FnMut(usize) -> T) -> Vec<T> {
-        match self.planes.is_single_byte() {
-            true => self.row_shapes.iter().map(|shape| convert(usize::from(*shape))).collect(),
-            false => (0..self.planes.count()).map(|row| convert(self.shape(row))).collect(),
-        }
-    }
-
-    /// Returns the sum of the numbers that `per_shape` has for the shapes of `rows`.
-    pub(crate) fn sum_by_shape(&self, rows: Range<usize>, per_shape: &[u32]) -> u32 {
-        match self.planes.is_single_byte() {
-            true => self.row_shapes[rows].iter().map(|shape| per_shape[usize::from(*shape)]).sum(),
-            false => rows.map(|row| per_shape[self.shape(row)]).sum(),
-        }
+    /// Returns the number of rows.
+    pub(crate) fn row_count(&self) -> usize {
+        self.planes.count()
     }
 
     #[inline]

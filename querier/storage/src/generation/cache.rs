@@ -95,6 +95,10 @@ pub(crate) enum CacheKeyKind {
     RequestSummary = 24,
     /// The decompressed column frames of a log block.
     LogColumns = 25,
+    /// A decoded column of a span block.
+    SpanColumn = 26,
+    /// The hashes of a generation's trace IDs.
+    TraceHashes = 27,
 }
 
 /// Builds a cache key.
@@ -215,6 +219,18 @@ impl CacheWeight for bool {
 impl CacheWeight for Vec<u8> {
     fn weight(&self) -> usize {
         self.capacity()
+    }
+}
+
+impl CacheWeight for Vec<u32> {
+    fn weight(&self) -> usize {
+        self.capacity() * size_of::<u32>()
+    }
+}
+
+impl CacheWeight for Vec<u64> {
+    fn weight(&self) -> usize {
+        self.capacity() * size_of::<u64>()
     }
 }
 

@@ -11,6 +11,7 @@ mod requests;
 mod rollups;
 mod source;
 pub(crate) mod span_batches;
+mod trace_lookup;
 mod truncate;
 
 use std::ops::ControlFlow;

@@ -38,7 +38,7 @@ pub(super) fn read_error_spans(node: &TestNode) -> (usize, Vec<u8>) {
         let mut spans = Vec::new();
         match span_batch {
             SpanBatch::Records(records) => spans.extend_from_slice(records),
-            SpanBatch::Block(mut block) => block.decode_spans(0..block.rows(), &mut spans)?,
+            SpanBatch::Block(block) => spans = block.into_spans()?,
             SpanBatch::Rollup(_) => {}
         }
         count += spans.len();

@@ -80,10 +80,8 @@ pub(super) fn count_spans(node: &TestNode, resolution: Option<&RollupResolution>
                 (read, weighted) = (read + spans.len() as u64, weighted + spans.len() as u64)
             }
             SpanBatch::Block(block) => {
-                read += block.rows() as u64;
-                let weights = block.weights().map_or_else(|| vec![1; block.traces().len()], <[u32]>::to_vec);
-                let rows = block.traces().iter().map(|(_, rows)| rows.len() as u64);
-                weighted += rows.zip(weights).map(|(rows, count)| rows * u64::from(count)).sum::<u64>();
+                read += block.rows().len() as u64;
+                weighted += block.weights(block.rows())?.iter().sum::<u64>();
             }
         }
         Ok(ControlFlow::Continue(()))

@@ -6,7 +6,10 @@ use super::compaction::{DAY_START_MS, LATER_MS};
 use super::error_spans::{read_error_spans, write_traces_with_errors};
 use super::sampling::{SHARD, named_span, sample, write};
 use super::*;
+use crate::keys::{self, GenerationId, KeySection};
 use crate::reader::traces::span_batches::TraceLocator;
+use crate::traces::block::convert_outdated;
+use crate::traces::block::tests::encode_verbatim;
 use crate::traces::{BlockPredicate, SpanBatch, SpanBlock, sort_spans};
 
 /// Returns the result of `inspect` for each block of a scan.
@@ -23,7 +26,7 @@ fn scan_blocks<T>(node: &TestNode, predicate: &BlockPredicate, inspect: fn(SpanB
 }
 
 fn rows_per_block(node: &TestNode) -> Vec<usize> {
-    scan_blocks(node, &BlockPredicate::default(), |block| block.rows())
+    scan_blocks(node, &BlockPredicate::default(), |block| block.rows().len())
 }
 
 /// Asserts that a scan and lookups by ID return the sorted `expected` spans, and that the store passes its check.
@@ -57,6 +60,51 @@ fn compaction_merges_small_generations_without_duplicates() {
     assert_intact(node, &expected);
 }
 
+/// Returns the keys and values of the span blocks in a generation.
+fn stored_blocks(node: &TestNode, window_ms: i64, number: u32) -> Vec<(Vec<u8>, Vec<u8>)> {
+    let prefix = keys::tenant(GenerationId { class: 0, window_ms, number }, SHARD, &Tenant::default());
+    let [from, to] = [0, u32::MAX].map(|number| keys::block(&prefix, KeySection::Spans, number));
+
+    let mut blocks = Vec::new();
+    let visit = &mut |key: &[u8], block: &[u8]| {
+        blocks.push((key.to_vec(), block.to_vec()));
+        Ok::<_, Error>(true)
+    };
+    node.store().core.rocks.scan(keys::DATA, &from, &to, visit).unwrap();
+    blocks
+}
+
+#[test]
+fn compaction_converts_verbatim_blocks() {
+    let node = TestNode::new();
+    node.store().store_epoch(SHARD, Epoch(1)).unwrap();
+
+    // The two generations of the first window are merged, and that of the second window is copied.
+    let generations = [(DAY_START_MS, 1), (DAY_START_MS, 2), (DAY_START_MS + WINDOW_MS, 1)];
+    for (trace, (window_ms, number)) in (1..).zip(generations) {
+        let mut span = span(trace, 1, window_ms);
+        let mut message = named_span(trace, 1, window_ms).span.to_vec();
+        put::fixed64(7, span.start_ns, &mut message);
+        put::fixed64(8, span.end_ns, &mut message);
+        span.span = message.into();
+
+        node.write(SHARD.0, Batch { spans: vec![span.clone()], ..Batch::default() });
+        node.store().flush().unwrap();
+
+        let mut batch = node.store().core.rocks.batch();
+        batch.put(keys::DATA, &stored_blocks(&node, window_ms, number)[0].0, &encode_verbatim(&[span]));
+        node.store().core.rocks.write(batch, true).unwrap();
+    }
+    let expected = node.spans();
+
+    node.store().compact(LATER_MS, true, &|_| true).unwrap();
+
+    let compacted = Vec::from_iter((1..9).flat_map(|number| stored_blocks(&node, DAY_START_MS, number)));
+    assert_eq!(compacted.len(), 2);
+    assert!(compacted.iter().all(|(_, block)| convert_outdated(block).unwrap().is_none()));
+    assert_intact(node, &expected);
+}
+
 #[test]
 fn compaction_keeps_the_weighted_part_of_a_trace_first() {
     let node = TestNode::new();
@@ -72,8 +120,8 @@ fn compaction_keeps_the_weighted_part_of_a_trace_first() {
     assert!(node.store().compact(LATER_MS, true, &|_| true).unwrap().windows > 0);
 
     let weights =
-        scan_blocks(&node, &BlockPredicate::default(), |block| block.weights().map(<[u32]>::to_vec));
-    assert_eq!(weights[0], Some(vec![3]));
+        scan_blocks(&node, &BlockPredicate::default(), |block| block.weights(block.rows()).unwrap());
+    assert_eq!(weights[0][0], 3);
 }
 
 #[test]

@@ -30,8 +30,9 @@ fn background_and_unordered_scans_leave_a_small_buffer_unsealed() {
 
     let mut decoded = Vec::new();
     let visit = &mut |span_batch: SpanBatch<'_>, _: &TraceLocator<'_>| {
-        let SpanBatch::Block(mut block) = span_batch else { panic!("expected a block") };
-        block.decode_spans(0..block.rows(), &mut decoded).map(ControlFlow::Continue)
+        let SpanBatch::Block(block) = span_batch else { panic!("expected a block") };
+        decoded.extend(block.into_spans()?);
+        Ok(ControlFlow::Continue(()))
     };
     let reader = node.reader().with_background(true);
     reader.scan_span_batches((0, u64::MAX / 2), 0, &BlockPredicate::default(), visit).unwrap();
@@ -53,8 +54,8 @@ fn scan(node: &TestNode) -> (usize, bool) {
     let predicate = BlockPredicate::default().with_rollups(Some(resolution));
     let (reader, mut spans) = (node.reader(), Vec::new());
     let visit = &mut |span_batch: SpanBatch<'_>, _: &TraceLocator<'_>| {
-        if let SpanBatch::Block(mut block) = span_batch {
-            block.decode_spans(0..block.rows(), &mut spans)?;
+        if let SpanBatch::Block(block) = span_batch {
+            spans.extend(block.into_spans()?);
         }
         Ok(ControlFlow::Continue(()))
     };

@@ -1,30 +1,36 @@
 //! Columnar span blocks. Spans are grouped by trace, and each trace is stored in depth-first order.
 
-mod column_cache;
 mod column_directory;
+mod column_id;
+mod columns;
 mod context;
+mod dictionary;
 mod filter;
 mod index;
 mod layout;
-mod lazy;
 mod message;
 mod read;
+mod remainders;
 mod rows;
 mod sampling;
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 mod write;
 
+pub use column_id::{AttributeScope, ColumnId};
+pub use columns::AttributeNames;
+pub(crate) use columns::ColumnCache;
 pub use context::SpanContext;
+pub use dictionary::{CellValue, SpanColumn};
 pub use filter::BlockPredicate;
 pub(crate) use index::BlockIndex;
 pub(crate) use layout::{decode_contexts, may_continue_in_next, span_count};
-pub use lazy::LazySpanBlock;
-pub use message::column;
-pub use read::{SpanBlock, SpanHeader};
+pub use read::{SpanBlock, SpanHeader, TraceRun};
 pub(crate) use rows::{SpanRow, SpanRows};
 pub(crate) use sampling::{RetainedSpans, apply_sampling};
-pub(crate) use write::{BlockSummary, EncodedBlock, encode, encode_sampled};
+#[cfg(test)]
+pub(crate) use write::encode;
+pub(crate) use write::{BlockSummary, EncodedBlock, convert_outdated, encode_sampled};
 
 /// Indicates whether a block's first trace starts in the previous block, and whether its last trace continues
 /// in the next block.

@@ -1,5 +1,5 @@
 //! Compacts spans. The small generations of a window are merged into full blocks. The blocks of large ones are
-//! copied, except that legacy blocks are converted to the columnar format and pending sampling is applied. The trace
+//! copied, except that spans without columns are converted and pending sampling is applied. The trace
 //! indexes are merged.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use tricord_model::codec::{Reader as ByteReader, Writer as ByteWriter};
 use tricord_model::{Tenant, TraceId};
 
-use super::block::{self, BoundaryFlags, EncodedBlock};
+use super::block::{self, EncodedBlock};
 use super::merge::MergedSources;
 use super::operations::OperationIndexBuilder;
 use super::operations::generation::read_stored_index;
@@ -230,9 +230,9 @@ impl CompactionWriter<'_, '_> {
         }
 
         reader.source()?.scan(keys::DATA, &from, &to, &mut |key, block| {
-            let encoded = match spans::is_legacy(block) {
-                true => block::encode(&spans::decode(block)?, BoundaryFlags::UNKNOWN)?,
-                false => EncodedBlock { block: block.to_vec(), filter: reader.span_filter(key)? },
+            let encoded = match block::convert_outdated(block)? {
+                Some(converted) => converted,
+                None => EncodedBlock { block: block.to_vec(), filter: reader.span_filter(key)? },
             };
             append(encoded)?;
             Ok(true)

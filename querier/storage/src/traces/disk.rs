@@ -306,7 +306,7 @@ impl GenerationReader<'_> {
             let contexts = block.contexts().iter();
             let ids: Vec<_> =
                 contexts.map(|context| catalog.resource_record(ONLY_TENANT, context.catalog_key())).collect();
-            for header in block.headers() {
+            for header in block.headers(block.rows()) {
                 catalog.add_time(ids[header.context as usize], (header.start_ns / 1_000_000) as i64);
             }
             Ok(true)

@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use tricord_model::SpanRecord;
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::block::{LazySpanBlock, SpanBlock};
+use super::block::SpanBlock;
 use super::rollup::SpanRollup;
 use crate::Error;
 
@@ -23,8 +23,8 @@ pub enum SpanBatch<'a> {
 pub enum DistinctSpans<'a> {
     /// Decoded spans, whose tail sampling weight is 1.
     Records(Vec<&'a SpanRecord>),
-    /// A block and the selected rows, in ascending order.
-    Block(Box<LazySpanBlock<'a>>, Vec<u32>),
+    /// The selected rows of a block.
+    Block(Box<SpanBlock<'a>>),
     /// The counts of spans that all have a weight of 1. An empty service name means that there is none.
     Counts(&'a SpanRollup),
 }
@@ -51,7 +51,7 @@ pub type ContextVisitor<'v> = &'v mut dyn FnMut(RawMessageRef<'_>, RawMessageRef
 /// skip them.
 #[derive(Clone, Copy, Debug)]
 pub struct RawMessageRef<'a> {
-    /// The protobuf message as the client sent it.
+    /// The protobuf message.
     pub bytes: &'a [u8],
     /// The 128-bit XXH3 hash of `bytes`.
     pub hash: u128,

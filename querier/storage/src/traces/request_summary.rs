@@ -7,10 +7,10 @@ use foldhash::HashMap;
 use tricord_fragment::operation_stats::service_labels;
 use tricord_model::captures::is_capture_resource;
 use tricord_model::duration_buckets::bucket_index;
-use tricord_model::{Labels, SpanRecord, span_weight};
+use tricord_model::{Labels, SpanRecord};
 
 use super::rollup::RollupFields;
-use super::{DistinctSpans, DistinctSpansVisitor, LazySpanBlock, column};
+use super::{CellValue, ColumnId, DistinctSpans, DistinctSpansVisitor, SpanBlock};
 use crate::generation::CacheWeight;
 use crate::{Error, resource_labels};
 
@@ -56,14 +56,6 @@ fn is_request(kind: u64, is_root: bool) -> bool {
     matches!(kind, KIND_SERVER | KIND_CONSUMER) || (is_root && !OUTBOUND_KINDS.contains(&kind))
 }
 
-/// Returns the number that each of `rows` has in a column, or 0.
-fn read_numbers(block: &mut LazySpanBlock<'_>, name: &str, rows: &[u32]) -> Result<Vec<u64>, Error> {
-    let Some(column) = block.column(name, rows)? else { return Ok(vec![0; rows.len()]) };
-    let numbers: Vec<u64> =
-        [0].into_iter().chain(column.values.iter().map(|text| text.parse().unwrap_or(0))).collect();
-    Ok(column.codes.iter().map(|code| numbers[*code as usize]).collect())
-}
-
 /// Builds one summary after another.
 #[derive(Default)]
 pub(crate) struct RequestSummaryBuilder {
@@ -97,14 +89,14 @@ impl RequestSummaryBuilder {
         }))
     }
 
-    fn add_record(&mut self, span: &SpanRecord, trace_weight: u64) {
+    fn add_record(&mut self, span: &SpanRecord) {
         let fields = RollupFields::parse(&span.span, &span.trace_id);
         if is_request(fields.kind, fields.is_root)
             && let Some(service) = self.service_index(&span.resource)
         {
             self.summary.requests.push(RequestRow {
                 start_ns: span.start_ns,
-                weight: fields.weight.saturating_mul(trace_weight),
+                weight: fields.weight,
                 service,
                 bucket: bucket_index(span.end_ns.saturating_sub(span.start_ns)),
                 is_failed: fields.status == STATUS_ERROR,
@@ -112,30 +104,18 @@ impl RequestSummaryBuilder {
         }
     }
 
-    fn add_block(&mut self, block: &mut LazySpanBlock<'_>, mut rows: Vec<u32>) -> Result<(), Error> {
-        let traces = Vec::from_iter(block.traces());
-        let trace_of = |row: u32| traces.partition_point(|(_, rows)| rows.end <= row as usize);
-        let trace_weights =
-            if block.has_weights() { block.decoded()?.weights().map(<[u32]>::to_vec) } else { None };
-        let trace_weight =
-            |row: u32| trace_weights.as_ref().map_or(1, |weights| u64::from(weights[trace_of(row)]));
-
-        let all_verbatim = block.verbatim_rows()?;
-        let verbatim: Vec<u32> = rows.extract_if(.., |row| all_verbatim.binary_search(row).is_ok()).collect();
-        for (row, span) in verbatim.iter().zip(block.spans(&verbatim)?) {
-            self.add_record(&span, trace_weight(*row));
-        }
-
-        let parents = block.parent_ids();
-        let mut kinds = read_numbers(block, column::KIND, &rows)?.into_iter();
-        rows.retain(|row| {
-            is_request(kinds.next().unwrap_or(0), parents[*row as usize].unwrap_or_default() == [0; 8])
+    fn add_block(&mut self, block: &SpanBlock<'_>) -> Result<(), Error> {
+        let mut rows = block.rows().to_vec();
+        let kinds = block.column(ColumnId::Kind)?.map_rows(&rows, CellValue::number);
+        let mut kinds_and_parents = kinds.into_iter().zip(block.parent_ids(&rows));
+        rows.retain(|_| {
+            kinds_and_parents.next().is_some_and(|(kind, parent)| is_request(kind, parent == [0; 8]))
         });
 
-        let start_times = block.start_times()?;
+        let start_times = block.start_times(&rows)?;
         let durations = block.durations(&rows)?;
-        let statuses = read_numbers(block, column::CODE, &rows)?;
-        let states = block.column(column::STATE, &rows)?.unwrap_or_default();
+        let statuses = block.column(ColumnId::StatusCode)?.map_rows(&rows, CellValue::number);
+        let weights = block.weights(&rows)?;
         let mut services = vec![None; block.contexts().len()];
 
         for (index, context) in block.context_indexes(&rows).into_iter().enumerate() {
@@ -146,13 +126,9 @@ impl RequestSummaryBuilder {
                 continue;
             };
 
-            let row = rows[index];
-            let state = states.codes.get(index).and_then(|code| code.checked_sub(1));
-            let weight = state
-                .map_or(1, |state| span_weight(&traces[trace_of(row)].0, &states.values[state as usize]));
             self.summary.requests.push(RequestRow {
-                start_ns: start_times[row as usize],
-                weight: weight.saturating_mul(trace_weight(row)),
+                start_ns: start_times[index],
+                weight: weights[index],
                 service,
                 bucket: bucket_index(durations[index]),
                 is_failed: statuses[index] == STATUS_ERROR,
@@ -173,8 +149,8 @@ impl DistinctSpansVisitor for RequestSummaryBuilder {
 
     fn visit(&mut self, spans: DistinctSpans<'_>) -> Result<ControlFlow<()>, Error> {
         match spans {
-            DistinctSpans::Records(spans) => spans.iter().for_each(|span| self.add_record(span, 1)),
-            DistinctSpans::Block(mut block, rows) => self.add_block(&mut block, rows)?,
+            DistinctSpans::Records(spans) => spans.iter().for_each(|span| self.add_record(span)),
+            DistinctSpans::Block(block) => self.add_block(&block)?,
             // The scan allows no roll-ups.
             DistinctSpans::Counts(_) => {}
         }

@@ -5,26 +5,23 @@ mod from_columns;
 mod from_rollups;
 
 use std::collections::HashMap;
-use std::hash::BuildHasher;
 
-use tricord_model::allocation;
+use tricord_model::{TraceId, allocation};
 use tricord_series::StepGrid;
 
 use super::bucket::Bucket;
-use super::exemplar::{Exemplar, ExemplarSampler, NamedValues};
+use super::exemplar::{Exemplar, ExemplarSampler, NamedValues, trace_hash};
 use super::series_state::{SeriesState, StateKind};
 use super::{PartialSeries, series_bytes};
 use crate::ast::{Attribute, Expr, Intrinsic, Metric, MetricFunction};
+use crate::columns::SpanColumns;
 use crate::filter::{SpanFilter, is_span_local};
 use crate::search::{SpansetPipeline, local_filter};
-use crate::spans::{AttributeValues, SpanSource, TraceTree, service_name};
+use crate::spans::{SpanSource, TraceTree, service_name};
 use crate::value::Value;
+use comparison::ComparedSlots;
 use from_columns::BucketSlots;
 pub use from_rollups::RollupRequirements;
-
-/// Hashes trace IDs for exemplar selection. The seed is fixed so that all shards select consistently.
-const EXEMPLAR_HASHER: foldhash::quality::FixedState =
-    foldhash::quality::FixedState::with_seed(0x0074_7261_6365_716c);
 
 /// Accumulates spans into the series of a metrics query.
 pub struct SpanAggregator {
@@ -45,7 +42,9 @@ pub struct SpanAggregator {
     zero_bucket: Option<Bucket>,
     /// For `compare()`, the filter and the optional time range that define the selection.
     comparison: Option<(SpanFilter, Option<(i64, i64)>)>,
-    is_local_comparison: bool,
+    /// For `compare()`, the slots of each attribute's values.
+    compared_slots: ComparedSlots,
+    needs_only_trace_columns: bool,
     grid: StepGrid,
     max_exemplars: usize,
     /// Whether each span is counted with its sampling weight.
@@ -86,8 +85,16 @@ impl SpanAggregator {
             MetricFunction::Compare(compare) => Some((SpanFilter::new(&compare.selection), compare.range)),
             _ => None,
         };
-        let has_local_selection =
-            matches!(&metric.function, MetricFunction::Compare(compare) if is_span_local(&compare.selection));
+        let has_column = |attribute: &Attribute| match attribute {
+            Attribute::Intrinsic(Intrinsic::RootName | Intrinsic::RootService | Intrinsic::TraceDuration) => {
+                true
+            }
+            _ => !attribute.is_of_trace() && attribute.of_many().is_none(),
+        };
+        let has_columns = match &metric.function {
+            MetricFunction::Compare(compare) => is_span_local(&compare.selection),
+            _ => metric.by.iter().chain(measured).all(has_column),
+        };
         let needs_trace =
             comparison.is_some() || metric.by.iter().chain(measured).any(Attribute::is_of_trace);
         Self {
@@ -104,7 +111,8 @@ impl SpanAggregator {
             measured: measured.map(compile_attribute),
             kind,
             comparison,
-            is_local_comparison: has_local_selection && local_filter(&metric.spans).is_some(),
+            compared_slots: ComparedSlots::default(),
+            needs_only_trace_columns: has_columns && local_filter(&metric.spans).is_some(),
             grid,
             max_exemplars,
             is_weighted: true,
@@ -147,6 +155,13 @@ impl SpanAggregator {
         self.local_filter.is_some()
     }
 
+    /// Returns whether the query counts exactly the spans that pass [`SpanAggregator::required_filter`], and needs at
+    /// most the root and the duration of their traces. It can then add the rows of complete traces as columns.
+    #[must_use]
+    pub fn needs_only_trace_columns(&self) -> bool {
+        self.needs_only_trace_columns
+    }
+
     /// Returns the query's filter if the query is span-local.
     #[must_use]
     pub fn local_filter(&self) -> Option<&SpanFilter> {
@@ -166,8 +181,17 @@ impl SpanAggregator {
         }
     }
 
+    /// Like [`SpansetPipeline::narrow_rows`].
+    ///
+    /// # Errors
+    /// Fails if a column cannot be read.
+    pub fn narrow_rows<C: SpanColumns>(&self, columns: &C, rows: Vec<u32>) -> Result<Vec<u32>, C::Error> {
+        self.pipeline.narrow_rows(columns, rows)
+    }
+
     /// Runs the pipeline on a trace and adds the matching spans.
-    pub fn add_trace(&mut self, spans: &dyn SpanSource, tree: &TraceTree) {
+    pub fn add_trace(&mut self, spans: &dyn SpanSource) {
+        let tree = &TraceTree::new(spans);
         let mut found: Vec<u32> =
             self.pipeline.run(spans, tree).into_iter().flat_map(|set| set.spans).collect();
         found.sort_unstable();
@@ -176,7 +200,7 @@ impl SpanAggregator {
     }
 
     /// Adds a matching span. `tree` may be `None` if the query uses no trace-level attributes.
-    fn add(&mut self, spans: &dyn SpanSource, tree: Option<&TraceTree>, span: usize) {
+    fn add(&mut self, spans: &dyn SpanSource, tree: Option<&TraceTree<'_>>, span: usize) {
         let time_ns = i64::try_from(spans.header(span).start_ns).unwrap_or(i64::MAX);
         let Some(step) = self.grid.bucket_index(time_ns) else { return };
         let weight = if self.is_weighted { spans.weight(span) } else { 1 };
@@ -199,7 +223,13 @@ impl SpanAggregator {
             measured = Some(number);
         }
         if self.max_exemplars > 0 {
-            let trace_id = spans.values(span, &Attribute::Intrinsic(Intrinsic::TraceId), 0);
+            let trace_id =
+                match spans.values(span, &Attribute::Intrinsic(Intrinsic::TraceId), 0).items.first() {
+                    Some(Value::Text(digits)) => {
+                        TraceId(u128::from_str_radix(digits, 16).unwrap_or(0).to_be_bytes())
+                    }
+                    _ => TraceId::default(),
+                };
             let slice = ExemplarSampler::slice_index(&self.grid, self.max_exemplars, time_ns);
             let series = &key;
             self.exemplar_sampler.offer(slice, trace_hash(&trace_id), time_ns, || Exemplar {
@@ -217,7 +247,7 @@ impl SpanAggregator {
     fn group_values(
         &self,
         spans: &dyn SpanSource,
-        tree: Option<&TraceTree>,
+        tree: Option<&TraceTree<'_>>,
         span: usize,
     ) -> Vec<Value<'static>> {
         let group = |(expr, missing_value): &(SpanFilter, Value<'static>)| {
@@ -235,19 +265,24 @@ impl SpanAggregator {
     }
 
     /// Returns the index of a series in `states`, creating the series if necessary.
-    fn slot_for_key(&mut self, key: &[Value<'static>]) -> u32 {
-        if let Some(slot) = self.slots_by_key.get(key) {
+    fn slot_for_key(&mut self, key: &[Value<'_>]) -> u32 {
+        let slots_by_key: &HashMap<Vec<Value<'_>>, u32, _> = &self.slots_by_key;
+        if let Some(slot) = slots_by_key.get(key) {
             return *slot;
         }
 
+        let slot = self.add_state(key.len());
+        self.slots_by_key.insert(owned_key(key), slot);
+        slot
+    }
+
+    /// Creates the state of a series whose key has `key_len` values, and returns its index.
+    fn add_state(&mut self, key_len: usize) -> u32 {
         allocation::checkpoint();
         let state = SeriesState::new(self.kind, self.grid.points);
-        self.memory_bytes += series_bytes(key, &state);
-
-        let slot = self.states.len() as u32;
+        self.memory_bytes += series_bytes(key_len, &state);
         self.states.push(state);
-        self.slots_by_key.insert(key.to_vec(), slot);
-        slot
+        self.states.len() as u32 - 1
     }
 
     /// Returns the approximate memory usage of the states in bytes.
@@ -260,27 +295,25 @@ impl SpanAggregator {
     #[must_use]
     pub fn finish(self) -> PartialSeries {
         let mut states: Vec<Option<SeriesState>> = self.states.into_iter().map(Some).collect();
-        let series = self.slots_by_key.into_iter();
+        let series = self.slots_by_key.into_iter().chain(self.compared_slots.into_sorted_keys());
         let series = series.filter_map(|(key, slot)| Some((key, states[slot as usize].take()?))).collect();
         PartialSeries { series, exemplars: self.exemplar_sampler }
     }
 }
 
-/// Returns the hash of a trace ID that ranks spans in exemplar selection.
-#[must_use]
-pub fn trace_hash(trace_id: &AttributeValues<'_>) -> u64 {
-    EXEMPLAR_HASHER.hash_one(&trace_id.items)
+fn owned_key(key: &[Value<'_>]) -> Vec<Value<'static>> {
+    key.iter().map(|value| value.borrowed().into_owned()).collect()
 }
 
-/// Returns the labels of an exemplar: trace ID, span ID, span name and service name.
-pub fn span_labels(spans: &dyn SpanSource, span: usize) -> NamedValues {
-    let attributes = [
-        Attribute::Intrinsic(Intrinsic::TraceId),
-        Attribute::Intrinsic(Intrinsic::SpanId),
-        Attribute::Intrinsic(Intrinsic::Name),
-        service_name(),
-    ];
+/// Returns the attributes that are the labels of an exemplar.
+fn exemplar_attributes() -> [Attribute; 4] {
+    let [trace_id, span_id, name] =
+        [Intrinsic::TraceId, Intrinsic::SpanId, Intrinsic::Name].map(Attribute::Intrinsic);
+    [trace_id, span_id, name, service_name()]
+}
+
+fn span_labels(spans: &dyn SpanSource, span: usize) -> NamedValues {
     let value = |attribute: &Attribute| spans.values(span, attribute, 0).items.into_iter().next();
     let label = |attribute: Attribute| value(&attribute).map(|value| (attribute.label(), value.into_owned()));
-    attributes.into_iter().filter_map(label).collect()
+    exemplar_attributes().into_iter().filter_map(label).collect()
 }

@@ -1,7 +1,10 @@
 //! Exemplar selection for TraceQL metrics.
 
 use std::collections::BTreeMap;
+use std::hash::BuildHasher;
 
+use foldhash::quality::FixedState;
+use tricord_model::TraceId;
 use tricord_model::codec::{CodecError, Reader, Writer};
 use tricord_series::StepGrid;
 
@@ -13,6 +16,12 @@ pub type NamedValues = Vec<(String, Value<'static>)>;
 
 /// Number of exemplars kept per time slice.
 const EXEMPLARS_PER_SLICE: usize = 2;
+
+/// Returns the hash that ranks the spans of a trace as exemplars. The seed is fixed so that all shards select consistently.
+#[inline]
+pub(super) fn trace_hash(id: &TraceId) -> u64 {
+    FixedState::with_seed(0x0074_7261_6365_716c).hash_one(u128::from_be_bytes(id.0))
+}
 
 /// Selects exemplars deterministically, regardless of merge order. The query range is divided into slices,
 /// and each slice keeps the spans with the lowest trace ID hashes.
@@ -38,6 +47,7 @@ pub struct Exemplar {
 impl ExemplarSampler {
     /// Returns the time slice of a timestamp. The number of slices is chosen to yield `max_exemplars`
     /// exemplars.
+    #[inline]
     pub(super) fn slice_index(grid: &StepGrid, max_exemplars: usize, time_ns: i64) -> u64 {
         let slices = max_exemplars.div_ceil(EXEMPLARS_PER_SLICE).max(1) as i128;
         let range_ns = i128::from(grid.until_ns()) - i128::from(grid.after_ns());

@@ -1,5 +1,6 @@
 //! Converts merged aggregation states into the time series of a response.
 
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use tricord_model::allocation;
@@ -196,13 +197,13 @@ fn sorted_cells(buckets: &BucketCounts, points: usize) -> Vec<BucketCell> {
 /// Builds the result of `compare()`. For each attribute, separately for the selection and the baseline, it
 /// has the most frequent values and the number of spans with that attribute.
 fn finish_compare(compare: &Compare, points: usize, partial: PartialSeries) -> Vec<TimeSeries> {
-    type ValueCounts = Vec<(Value<'static>, Vec<u64>)>;
+    type ValueCounts = Vec<(Value<'static>, StepCounts)>;
     let mut attributes: BTreeMap<(i64, String), ValueCounts> = BTreeMap::new();
     for (key, state) in partial.series {
         if let (Ok([Value::Int(side), Value::Text(name), value]), SeriesState::Counts(counts)) =
             (<[Value<'static>; 3]>::try_from(key), state)
         {
-            attributes.entry((side, name.into_owned())).or_default().push((value, counts.into_dense()));
+            attributes.entry((side, name.into_owned())).or_default().push((value, counts));
         }
     }
     let mut results = Vec::new();
@@ -218,13 +219,16 @@ fn finish_compare(compare: &Compare, points: usize, partial: PartialSeries) -> V
         };
         let mut total = vec![0; points];
         for (_, counts) in &values {
-            total.iter_mut().zip(counts).for_each(|(total, count)| *total += count);
+            counts
+                .entries()
+                .filter(|(step, _)| *step < points)
+                .for_each(|(step, count)| total[step] += count);
         }
-        values.sort_by(|(a, a_counts), (b, b_counts)| {
-            b_counts.iter().sum::<u64>().cmp(&a_counts.iter().sum()).then_with(|| a.cmp(b))
-        });
+        // The values are in ascending order, which the stable sort keeps among equal counts.
+        values.sort_by_cached_key(|(_, counts)| Reverse(counts.total()));
         values.truncate(compare.top);
-        results.extend(values.into_iter().map(|(value, counts)| build_series(kind, value, counts)));
+        results
+            .extend(values.into_iter().map(|(value, counts)| build_series(kind, value, counts.into_dense())));
         results.push(build_series(&format!("{kind}_total"), Value::text("nil"), total));
     }
     results

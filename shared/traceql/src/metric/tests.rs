@@ -4,8 +4,6 @@ use tricord_series::StepGrid;
 
 use super::*;
 use crate::ast::{Body, Metric, Series};
-use crate::columns::{DictionaryColumn, SpanColumns};
-use crate::rows::RowSet;
 
 fn parse_metric(text: &str) -> Metric {
     match crate::parse(text).unwrap().body {
@@ -46,7 +44,7 @@ impl crate::spans::SpanSource for TestSpans {
         match attribute.to_string().as_str() {
             "duration" => Value::Duration(self.0[span].1 as i64).into(),
             "name" => Value::text(self.0[span].2).into(),
-            "trace:id" => Value::Int(span as i64).into(),
+            "trace:id" => Value::Text(format!("{span:x}").into()).into(),
             _ => crate::spans::AttributeValues::default(),
         }
     }
@@ -159,49 +157,4 @@ fn applies_second_stage_and_arithmetic() {
         ["\"a\" [0.5, NaN]", "\"b\" [0.5, NaN]", "\"c\" [0.0, NaN]"]
     );
     assert_eq!(run("100 * ({} | rate())"), ["\"rate\" [200.0, 0.0]"]);
-}
-
-/// Rows given as trace hash, start time in seconds and name code.
-struct TestColumns(Vec<(u64, u64, u32)>);
-
-impl SpanColumns for TestColumns {
-    type Error = ();
-
-    fn row_count(&self) -> usize {
-        self.0.len()
-    }
-
-    fn column(&mut self, _: &crate::ast::Attribute) -> Result<Option<DictionaryColumn>, ()> {
-        let values = vec![Value::text("a").into(), Value::text("b").into()];
-        Ok(Some(DictionaryColumn { codes: self.0.iter().map(|row| row.2).collect(), values }))
-    }
-
-    fn roots(&self) -> RowSet {
-        RowSet::none(self.0.len())
-    }
-
-    fn durations(&self) -> Vec<i64> {
-        vec![0; self.0.len()]
-    }
-
-    fn start_times(&self) -> Vec<u64> {
-        self.0.iter().map(|row| row.1 * 1_000_000_000).collect()
-    }
-}
-
-#[test]
-fn exemplars_are_the_earliest_spans_of_the_traces_with_the_lowest_hashes() {
-    let metric = parse_metric("{} | count_over_time() by(name)");
-    let mut columns = TestColumns(vec![(5, 8, 0), (5, 3, 1), (5, 9, 0), (9, 4, 0), (1, 6, 0), (1, 7, 1)]);
-    let mut aggregator = SpanAggregator::new(&metric, GRID, 2);
-    let hash = |columns: &TestColumns, row: usize| columns.0[row].0;
-    let labels = |_: &mut TestColumns, _: usize| Ok::<NamedValues, ()>(Vec::new());
-    assert_eq!(aggregator.add_rows(&mut columns, &RowSet::all(6), &hash, &labels), Ok(true));
-    let summarize = |series: TimeSeries| {
-        let times: Vec<i64> =
-            series.exemplars.iter().map(|exemplar| exemplar.time_ns / 1_000_000_000).collect();
-        (series.points[1], times)
-    };
-    let found: Vec<_> = finish(&metric, &GRID, aggregator.finish(), 2).into_iter().map(summarize).collect();
-    assert_eq!(found, [(4.0, vec![6]), (2.0, vec![3])]);
 }

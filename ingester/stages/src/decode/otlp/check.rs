@@ -1,24 +1,16 @@
 //! Validates a protobuf OTLP request in place: wire types, UTF-8, nesting depth and decoded size.
 //!
 //! A generated decoder can turn two bytes into a struct of hundreds of bytes, so the size is charged before
-//! anything is built. Spans are stored in their original encoding, so this validation also keeps malformed
+//! anything is built. Spans stay encoded, so this validation also keeps malformed
 //! spans out of storage.
 
 use tricord_model::protobuf::{ProtoFields, WireError, WireValue, parse_short_key_value};
+use tricord_otlp::MAX_DEPTH;
 
 use super::super::DecodeBudget;
 use super::OtlpSignal;
-use super::schema::{FieldKind, FieldSchema, KEY_VALUE, MessageSchema, SPAN};
+use super::schema::{FieldKind, FieldSchema, KEY_VALUE, MessageSchema, SPAN, tag};
 use crate::error::Error;
-
-/// Tag bytes of the `AnyValue` fields.
-const STRING_TAG: u8 = 1 << 3 | 2;
-const BOOL_TAG: u8 = 2 << 3;
-const INT_TAG: u8 = 3 << 3;
-const DOUBLE_TAG: u8 = 4 << 3 | 1;
-
-/// Maximum message nesting depth. Each list or map in an attribute value uses up to three levels.
-pub(super) const MAX_DEPTH: u32 = 96;
 
 /// Validates a request and charges its decoded size. Spans stay encoded, so each is charged a fixed size for
 /// its `SpanRecord` and nothing for its contents.
@@ -60,7 +52,7 @@ fn validate_message(
         return Err(invalid(WireError::TooDeep(MAX_DEPTH)));
     }
     if is_materialized || std::ptr::eq(schema, &SPAN) {
-        schema.charge(budget)?;
+        budget.charge(schema.decoded_bytes)?;
     }
 
     let mut fields = ProtoFields(bytes);
@@ -92,13 +84,13 @@ fn is_simple_attribute(bytes: &[u8]) -> bool {
 
 fn is_simple_value(value: &[u8]) -> bool {
     match value {
-        [STRING_TAG, len, text @ ..] => text.len() == usize::from(*len) && text.is_ascii(),
+        [tag::STRING, len, text @ ..] => text.len() == usize::from(*len) && text.is_ascii(),
         // A varint ends at its first byte below 128. A ten-byte varint may overflow, so it takes the slow
         // path.
-        [BOOL_TAG | INT_TAG, number @ .., last] => {
+        [tag::BOOL | tag::INT, number @ .., last] => {
             *last < 0x80 && number.len() < 9 && number.iter().all(|byte| *byte >= 0x80)
         }
-        [DOUBLE_TAG, number @ ..] => number.len() == 8,
+        [tag::DOUBLE, number @ ..] => number.len() == 8,
         _ => false,
     }
 }
@@ -146,23 +138,23 @@ mod tests {
 
     #[test]
     fn common_attributes_take_fast_path() {
-        let text = |text: &[u8]| [&[STRING_TAG, text.len() as u8][..], text].concat();
+        let text = |text: &[u8]| [&[tag::STRING, text.len() as u8][..], text].concat();
         for value in [
             &text(b"GET")[..],
-            &[INT_TAG, 7],
-            &[INT_TAG, 200, 1],
-            &[BOOL_TAG, 1],
-            &[DOUBLE_TAG, 0, 0, 0, 0, 0, 0, 0, 0],
+            &[tag::INT, 7],
+            &[tag::INT, 200, 1],
+            &[tag::BOOL, 1],
+            &[tag::DOUBLE, 0, 0, 0, 0, 0, 0, 0, 0],
         ] {
             assert!(is_simple_attribute(&encode_attribute(b"a.b", value)), "{value:?}");
         }
         for value in [
             &text(b"\xff")[..],
             &text("\u{e9}".as_bytes()),
-            &[INT_TAG],
-            &[INT_TAG, 200],
-            &[INT_TAG, 1, 1],
-            &[DOUBLE_TAG, 1],
+            &[tag::INT],
+            &[tag::INT, 200],
+            &[tag::INT, 1, 1],
+            &[tag::DOUBLE, 1],
             &[],
         ] {
             assert!(!is_simple_attribute(&encode_attribute(b"a", value)), "{value:?}");
@@ -175,7 +167,7 @@ mod tests {
         fn fast_path_accepts_only_valid_attributes(
             key in proptest::collection::vec(any::<u8>(), 0..3),
             value in proptest::collection::vec(
-                prop_oneof![Just(STRING_TAG), Just(BOOL_TAG), Just(INT_TAG), Just(DOUBLE_TAG), 0u8..12, any::<u8>()], 0..12,
+                prop_oneof![Just(tag::STRING), Just(tag::BOOL), Just(tag::INT), Just(tag::DOUBLE), 0u8..12, any::<u8>()], 0..12,
             ),
             cut in 0usize..3,
         ) {

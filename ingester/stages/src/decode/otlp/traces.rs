@@ -1,8 +1,11 @@
-//! Decodes OTLP traces by slicing each encoded span out of the request.
+//! Decodes OTLP traces. Spans, resources and scopes stay encoded, but get their canonical encoding, so that the
+//! later stages and the data nodes can compare them as bytes.
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use tricord_model::protobuf::{ProtoFields, WireError};
 use tricord_model::{SpanRecord, TraceId};
+use tricord_otlp::canonicalize;
+use tricord_otlp::schema::{MessageSchema, RESOURCE, SCOPE, SPAN};
 
 use super::super::deepflow::DeepFlowRewriter;
 use super::super::{DecodeBudget, DecodedRequest};
@@ -13,10 +16,12 @@ use crate::error::Error;
 /// one of their spans. The first 256 spans of a scope are charged one copy each, because they may go to
 /// different shards. After that, every 256th span is charged one copy, for the start of a new message.
 const CONTEXT_COPY_INTERVAL: usize = 256;
+/// The size of the buffers that hold re-encoded messages.
+const ARENA_BYTES: usize = 64 << 10;
 
 /// Decodes a traces request. Spans without valid IDs are counted in `rejected`; the others are kept.
 ///
-/// The records reference `body` instead of copying it, except for DeepFlow's spans, which are rewritten.
+/// The records reference `body` if it has the canonical encoding, except for DeepFlow's spans, which are rewritten.
 ///
 /// # Errors
 /// [`Error::Invalid`] if the request is malformed, [`Error::TooLarge`] if the budget is exhausted.
@@ -24,10 +29,12 @@ pub fn decode(body: &Bytes, budget: &mut DecodeBudget) -> Result<DecodedRequest,
     super::validate_request(OtlpSignal::Traces, body, budget)?;
     let mut decoded = DecodedRequest::default();
     decoded.batch.spans.reserve(count_spans(body, 3)?);
+
+    let messages = &mut CanonicalMessages { body, scratch: Vec::new(), arena: BytesMut::new() };
     let mut message = ProtoFields(body);
     while let Some((number, field)) = message.try_next()? {
         if number == 1 {
-            decode_resource_spans(body, field.try_bytes(number)?, budget, &mut decoded)?;
+            decode_resource_spans(messages, field.try_bytes(number)?, budget, &mut decoded)?;
         }
     }
     Ok(decoded)
@@ -45,6 +52,36 @@ fn count_spans(bytes: &[u8], levels: u32) -> Result<usize, WireError> {
         }
     }
     Ok(spans)
+}
+
+/// Provides the messages of a request in their canonical encoding.
+struct CanonicalMessages<'a> {
+    body: &'a Bytes,
+    scratch: Vec<u8>,
+    arena: BytesMut,
+}
+
+impl CanonicalMessages<'_> {
+    /// Returns the canonical encoding of `message`, which must be a part of the body.
+    fn get(
+        &mut self,
+        schema: &MessageSchema,
+        message: &[u8],
+        budget: &mut DecodeBudget,
+    ) -> Result<Bytes, Error> {
+        self.scratch.clear();
+        canonicalize(schema, message, &mut self.scratch)?;
+        if self.scratch == message {
+            return Ok(self.body.slice_ref(message));
+        }
+
+        budget.charge(self.scratch.len())?;
+        if self.arena.capacity() < self.scratch.len() {
+            self.arena = BytesMut::with_capacity(ARENA_BYTES.min(self.body.len()));
+        }
+        self.arena.extend_from_slice(&self.scratch);
+        Ok(self.arena.split().freeze())
+    }
 }
 
 /// The resource and scope that the spans of a `ScopeSpans` share.
@@ -70,7 +107,7 @@ impl ScopeContext {
 }
 
 fn decode_resource_spans(
-    body: &Bytes,
+    messages: &mut CanonicalMessages<'_>,
     bytes: &[u8],
     budget: &mut DecodeBudget,
     decoded: &mut DecodedRequest,
@@ -81,7 +118,7 @@ fn decode_resource_spans(
     let mut message = ProtoFields(bytes);
     while let Some((number, field)) = message.try_next()? {
         match number {
-            1 => context.resource = body.slice_ref(field.try_bytes(number)?),
+            1 => context.resource = messages.get(&RESOURCE, field.try_bytes(number)?, budget)?,
             3 => field.try_str(number)?.clone_into(&mut context.resource_schema_url),
             _ => {}
         }
@@ -97,14 +134,14 @@ fn decode_resource_spans(
         if number == 2 {
             budget.charge(context.url_bytes())?;
             let scope_spans = field.try_bytes(number)?;
-            decode_scope_spans(body, scope_spans, context.clone(), rewriter.as_ref(), budget, decoded)?;
+            decode_scope_spans(messages, scope_spans, context.clone(), rewriter.as_ref(), budget, decoded)?;
         }
     }
     Ok(())
 }
 
 fn decode_scope_spans(
-    body: &Bytes,
+    messages: &mut CanonicalMessages<'_>,
     bytes: &[u8],
     mut context: ScopeContext,
     rewriter: Option<&DeepFlowRewriter>,
@@ -114,7 +151,7 @@ fn decode_scope_spans(
     let mut message = ProtoFields(bytes);
     while let Some((number, field)) = message.try_next()? {
         match number {
-            1 => context.scope = body.slice_ref(field.try_bytes(number)?),
+            1 => context.scope = messages.get(&SCOPE, field.try_bytes(number)?, budget)?,
             3 => field.try_str(number)?.clone_into(&mut context.scope_schema_url),
             _ => {}
         }
@@ -125,10 +162,10 @@ fn decode_scope_spans(
     while let Some((number, field)) = message.try_next()? {
         if number == 2 {
             budget.charge(context.copied_bytes(decoded.batch.spans.len() - first_span_index))?;
-            let span = match rewriter {
-                Some(rewriter) => rewriter.rewrite_span(field.try_bytes(number)?, budget)?,
-                None => body.slice_ref(field.try_bytes(number)?),
-            };
+            let mut span = messages.get(&SPAN, field.try_bytes(number)?, budget)?;
+            if let Some(rewriter) = rewriter {
+                span = rewriter.rewrite_span(&span, budget)?;
+            }
 
             match decode_span(span, &context)? {
                 Ok(record) => decoded.batch.spans.push(record),

@@ -5,10 +5,10 @@
 use std::borrow::Cow;
 
 use tricord_model::protobuf::{ProtoFields, WireValue, put};
+use tricord_otlp::MAX_DEPTH;
 
 use super::super::json::replace_lone_surrogates;
 use super::OtlpSignal;
-use super::check::MAX_DEPTH;
 use super::schema::{FieldKind, MessageSchema};
 
 /// Returns a protobuf request with `U+FFFD` in place of invalid UTF-8. Returns `None` if all strings are
@@ -51,10 +51,7 @@ fn repair_message(
                 is_changed |= matches!(text, Cow::Owned(_));
                 put::bytes(number, text.as_bytes(), out);
             }
-            (_, WireValue::Bytes(bytes)) => put::bytes(number, bytes, out),
-            (_, WireValue::Varint(value)) => put::varint(number, value, out),
-            (_, WireValue::Fixed64(value)) => put::fixed64(number, value, out),
-            (_, WireValue::Fixed32(value)) => put::fixed32(number, value, out),
+            _ => put::field(number, value, out),
         }
     }
 

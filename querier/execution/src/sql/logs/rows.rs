@@ -4,15 +4,14 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use tricord_fragment::sql::{ScanColumn, TableColumn};
+use tricord_model::row_list::gather;
 use tricord_model::{Labels, LogRow};
 use tricord_sql::datafusion::arrow::array::{Array, ArrayRef, StringViewBuilder};
 use tricord_sql::rows::RowBlock;
 use tricord_sql::{dictionary, json};
 use tricord_wire::Error;
 
-use super::super::columns::{
-    dictionary_array, gather, integer_array, row_indexes, time_array, unknown_column,
-};
+use super::super::columns::{dictionary_array, integer_array, row_indexes, time_array, unknown_column};
 use super::LogField;
 
 /// A string column whose value can differ between the records of a stream.

@@ -13,7 +13,7 @@ use super::super::columns::{integer_array, row_indexes, text_array, unknown_colu
 const MAX_CELL_NS: u64 = 60_000_000_000;
 
 /// Returns the roll-up resolution that a scan needs, or `None` if it must read spans.
-pub(super) fn required_resolution(scan: &TableScan) -> Option<RollupResolution> {
+pub(super) fn required_resolution(scan: &TableScan, service: Option<&str>) -> Option<RollupResolution> {
     use TableColumn as C;
     let is_in_rollups = |column: &ScanColumn| {
         matches!(
@@ -28,7 +28,7 @@ pub(super) fn required_resolution(scan: &TableScan) -> Option<RollupResolution> 
         unit_ns: MAX_CELL_NS,
         needs_names,
         needs_durations: false,
-        service: None,
+        service: service.map(str::to_owned),
     })
 }
 

@@ -97,7 +97,7 @@ pub(super) fn span_text<'a>(column: &ScanColumn, span: &'a [u8]) -> Option<Cow<'
 }
 
 /// Returns the number of spans that a span represents after head sampling.
-pub(super) fn head_weight(span: &SpanRecord) -> u64 {
+fn head_weight(span: &SpanRecord) -> u64 {
     span_weight(&span.trace_id, text(&span.span, TRACE_STATE))
 }
 

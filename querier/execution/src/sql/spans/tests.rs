@@ -95,8 +95,8 @@ fn span(number: u64, is_head_sampled: bool) -> SpanRecord {
     };
     let mut encoded = message.encode_to_vec();
     if number % 13 == 1 {
-        // A field that is out of order makes storage keep the message verbatim.
-        encoded.extend(Span { name: "verbatim".to_owned(), ..Span::default() }.encode_to_vec());
+        // A field that is out of order.
+        encoded.extend(Span { name: "reordered".to_owned(), ..Span::default() }.encode_to_vec());
     }
     let attributes = (0..number % 2).map(|_| attribute(SERVICE_NAME, value(0))).collect();
     SpanRecord {

@@ -10,14 +10,14 @@ use indexmap::IndexSet;
 use tricord_fragment::operation_stats::{FieldValue, OperationField, OperationStatsQuery, service_labels};
 use tricord_model::captures::is_capture_resource;
 use tricord_model::protobuf::{ProtoFields, WireValue};
+use tricord_model::row_list::retain_by;
 use tricord_model::text::truncate_chars;
 use tricord_model::{Labels, SpanRecord, TraceId, protobuf, span_weight};
 use tricord_storage as storage;
-use tricord_storage::traces::{SpanBlock, SpanContext, column};
-use tricord_traceql::columns::SpanColumns as _;
+use tricord_storage::traces::{AttributeScope, CellValue, ColumnId, SpanBlock, SpanContext};
 use tricord_traceql::value::Kind;
 
-use super::super::span_reader::{BlockColumns, ScanBatch};
+use super::super::batch::ScanBatch;
 use super::normalization::{mask_ids, normalize_field};
 
 /// Field numbers of OTLP messages.
@@ -215,34 +215,21 @@ impl FactReader {
     /// Appends the facts of the spans that start in the inclusive `range`.
     pub(super) fn read_batch(
         &mut self,
-        batch: &mut ScanBatch<'_>,
+        batch: &ScanBatch<'_>,
         range: (u64, u64),
         facts: &mut Vec<SpanFacts>,
     ) -> Result<(), storage::Error> {
-        let mut rows = batch.matching_rows(None, range)?;
-        if rows.is_empty() {
-            return Ok(());
-        }
-
-        let mut record_rows: Vec<usize> = match batch {
-            ScanBatch::Block(block) => block.verbatim_rows()?,
-            _ => rows.iter().collect(),
-        };
-        record_rows.retain(|row| rows.contains(*row));
-        for row in record_rows {
-            rows.set(row, false);
-            let trace = || batch.traces().partition_point(|(_, trace_rows)| trace_rows.end <= row);
-            let weight = batch.trace_weights().and_then(|weights| weights.get(trace())).copied().unwrap_or(1);
-            facts.extend(self.read_record(&batch.spans(row..row + 1)?[0], weight));
-        }
-
-        if let ScanBatch::Block(block) = batch {
-            self.read_block(block, rows.iter().collect(), facts)?;
+        let rows = batch.matching_rows(None, range)?;
+        match batch.block() {
+            Some(block) => self.read_block(block, rows, facts)?,
+            None => {
+                facts.extend(rows.iter().filter_map(|row| self.read_record(&batch.records()[*row as usize])))
+            }
         }
         Ok(())
     }
 
-    fn read_record(&mut self, record: &SpanRecord, trace_weight: u32) -> Option<SpanFacts> {
+    fn read_record(&mut self, record: &SpanRecord) -> Option<SpanFacts> {
         let message = &record.span[..];
         let mut values = [WireValue::Varint(0); SPAN_STATUS as usize + 1];
         for (number, value) in ProtoFields(message).filter(|(number, _)| *number <= SPAN_STATUS) {
@@ -252,14 +239,13 @@ impl FactReader {
         let text = |number: u32| std::str::from_utf8(bytes(number)).unwrap_or_default();
 
         let is_failed = protobuf::number(bytes(SPAN_STATUS), STATUS_CODE) == STATUS_ERROR;
-        let weight = span_weight(&record.trace_id, text(SPAN_TRACE_STATE));
         let mut span = SpanFacts {
             trace_id: record.trace_id,
             id: record.span_id,
             parent_id: bytes(SPAN_PARENT_ID).try_into().unwrap_or_default(),
             start_ns: record.start_ns,
             duration_ns: record.end_ns.saturating_sub(record.start_ns),
-            weight: weight.saturating_mul(trace_weight.into()),
+            weight: span_weight(&record.trace_id, text(SPAN_TRACE_STATE)),
             process: self.read_process(&record.resource, &record.scope)?,
             name: self.intern(&mask_ids(text(SPAN_NAME))),
             exception: if is_failed { self.read_exception(message) } else { 0 },
@@ -300,52 +286,47 @@ impl FactReader {
         }
     }
 
-    /// Appends the facts of `rows`, none of which is stored verbatim.
     fn read_block(
         &mut self,
-        block: &mut SpanBlock<'_>,
-        mut rows: Vec<usize>,
+        block: &SpanBlock<'_>,
+        mut rows: Vec<u32>,
         facts: &mut Vec<SpanFacts>,
     ) -> Result<(), storage::Error> {
         let mut processes = vec![None; block.contexts().len()];
-        rows.retain(|row| {
-            let index = block.headers()[*row].context as usize;
-            let context = &block.contexts()[index];
-            processes[index].get_or_insert_with(|| self.read_context(context)).is_some()
+        let contexts = block.context_indexes(&rows);
+        retain_by(&mut rows, &contexts, |index| {
+            let context = &block.contexts()[index as usize];
+            processes[index as usize].get_or_insert_with(|| self.read_context(context)).is_some()
         });
         if rows.is_empty() {
             return Ok(());
         }
 
-        let number = |text: &str| text.parse().unwrap_or(0);
-        let kinds = map_column(block, column::KIND, &rows, |text| Kind::of_number(number(text)))?;
-        let failures = map_column(block, column::CODE, &rows, |text| number(text) == STATUS_ERROR)?;
-        let names = map_column(block, column::NAME, &rows, |text| self.intern(&mask_ids(text)))?;
+        let kinds = block.column(ColumnId::Kind)?.map_rows(&rows, |kind| Kind::of_number(kind.number()));
+        let failures =
+            block.column(ColumnId::StatusCode)?.map_rows(&rows, |code| code.number() == STATUS_ERROR);
+        let names = block.column(ColumnId::Name)?.map_rows(&rows, |name| self.intern(&mask_ids(name.text())));
         let fields = self.read_field_columns(block, &rows, &kinds)?;
-        let weights = BlockColumns(block).weights()?;
+        let weights = block.weights(&rows)?;
+        let trace_ids =
+            block.traces(&rows).into_iter().flat_map(|trace| trace.indexes.map(move |_| trace.id));
 
-        let mut trace = 0;
-        for (index, row) in rows.into_iter().enumerate() {
-            while block.traces()[trace].1.end <= row {
-                trace += 1;
-            }
-            let header = block.headers()[row];
+        for (index, (trace_id, header)) in trace_ids.zip(block.headers(&rows)).enumerate() {
             let Some(Some(process)) = processes[header.context as usize] else { continue };
-            let trace_weight = block.weights().map_or(1, |weights| weights[trace]);
-
             let mut span = SpanFacts {
-                trace_id: block.traces()[trace].0,
+                trace_id,
                 id: header.id,
                 parent_id: header.parent.unwrap_or_default(),
                 start_ns: header.start_ns,
                 duration_ns: header.end_ns.saturating_sub(header.start_ns),
-                weight: weights
-                    .as_ref()
-                    .map_or(1, |weights| weights[row])
-                    .saturating_mul(trace_weight.into()),
+                weight: weights[index],
                 process,
                 name: names[index],
-                exception: if failures[index] { self.read_exception(block.remainder(row)?) } else { 0 },
+                exception: if failures[index] {
+                    self.read_exception(block.remainder(rows[index])?)
+                } else {
+                    0
+                },
                 statement: 0,
                 fields: 0,
                 kind: kinds[index],
@@ -361,52 +342,31 @@ impl FactReader {
     /// Returns the fields of each of `rows`. Only the dictionary values that they use are normalized.
     fn read_field_columns(
         &mut self,
-        block: &mut SpanBlock<'_>,
-        rows: &[usize],
+        block: &SpanBlock<'_>,
+        rows: &[u32],
         kinds: &[Kind],
     ) -> Result<Vec<FieldIds>, storage::Error> {
         let mut fields = vec![FieldIds::default(); rows.len()];
-        let mut name = String::new();
         for position in 0..self.attributes.len() {
-            let (field, attribute) = self.attributes[position].clone();
-            for prefix in [column::TEXT, column::INT] {
-                name.clear();
-                name.push(prefix.into());
-                name.push_str(&attribute);
-                let Some(values) = block.column(&name)? else {
-                    continue;
-                };
+            let (field, attribute) = &self.attributes[position];
+            let (field, column) =
+                (*field, block.column(ColumnId::Attribute(AttributeScope::Span, attribute))?);
+            if column.value_count() == 1 {
+                continue;
+            }
 
-                let mut ids = vec![None; values.values.len()];
-                for ((row, kind), row_fields) in rows.iter().zip(kinds).zip(&mut fields) {
-                    let Some(code) = (values.codes[*row] as usize).checked_sub(1) else { continue };
-                    let slot = &mut row_fields[field as usize];
-                    if slot.1 == 0 && applies_to(field, *kind) {
-                        *slot = *ids[code]
-                            .get_or_insert_with(|| self.intern_field(position, &values.values[code]));
-                    }
+            let mut ids = vec![None; column.value_count()];
+            for ((code, kind), row_fields) in column.codes(rows).into_iter().zip(kinds).zip(&mut fields) {
+                let slot = &mut row_fields[field as usize];
+                if code != 0 && slot.1 == 0 && applies_to(field, *kind) {
+                    *slot = *ids[code as usize].get_or_insert_with(|| match column.value(code) {
+                        CellValue::Text(text) => self.intern_field(position, text),
+                        CellValue::Int(number) => self.intern_field(position, &number.to_string()),
+                        _ => (0, 0),
+                    });
                 }
             }
         }
         Ok(fields)
     }
-}
-
-/// Returns the converted value of each of `rows`. `convert` is called once for each distinct value, and receives
-/// an empty string for rows without a value.
-fn map_column<T: Copy>(
-    block: &mut SpanBlock<'_>,
-    name: &str,
-    rows: &[usize],
-    mut convert: impl FnMut(&str) -> T,
-) -> Result<Vec<T>, storage::Error> {
-    let Some(strings) = block.column(name)? else { return Ok(vec![convert(""); rows.len()]) };
-
-    let mut converted = vec![None; strings.values.len() + 1];
-    let values = rows.iter().map(|row| {
-        let code = strings.codes[*row] as usize;
-        let text = code.checked_sub(1).map_or("", |index| strings.values[index].as_str());
-        *converted[code].get_or_insert_with(|| convert(text))
-    });
-    Ok(values.collect())
 }

@@ -1,7 +1,6 @@
 //! Searches by a list of conditions, as in Jaeger's API and Tempo's legacy API.
 
 use std::collections::BTreeSet;
-use std::ops::Range;
 
 use tricord_fragment::trace::{
     ComparisonOp, ConditionValue, MatchedSpan, SearchQuery, SpanCondition, SpanField, TraceSummary,
@@ -10,13 +9,14 @@ use tricord_model::{SpanRecord, TraceId};
 use tricord_storage::{self as storage, traces::BlockPredicate};
 use tricord_traceql::SpanFilter as Prefilter;
 use tricord_traceql::ast::{Attribute, Expr, Intrinsic, Op, Scope};
-use tricord_traceql::rows::RowSet;
 use tricord_traceql::spans::SpanSource;
 use tricord_traceql::value::Value;
 use tricord_wire::Error;
 
+use super::super::batch::ScanBatch;
 use super::super::filter::{ConditionFilter, is_plain_tag, is_trace_level};
-use super::super::span_reader::{ScanBatch, block_predicate};
+use super::super::projection::Projection;
+use super::super::span_reader::block_predicate;
 use super::super::view::span;
 use super::{MAX_SPANS_PER_TRACE, SpanMatches, TraceMatcher, end_or_unbounded, summarize_trace};
 
@@ -27,8 +27,8 @@ pub(in super::super) struct ConditionMatcher {
     prefilter: Option<Prefilter>,
     /// Whether every span that passes the prefilter satisfies the conditions.
     is_prefilter_exact: bool,
-    /// Always empty, because spans are matched before they are projected.
-    attributes: BTreeSet<Attribute>,
+    /// Has no attributes of the conditions, because spans are matched before they are projected.
+    projection: Projection,
 }
 
 impl ConditionMatcher {
@@ -45,7 +45,7 @@ impl ConditionMatcher {
             filter: ConditionFilter::new(&query.conditions, &query.select)?,
             prefilter: combined.as_ref().map(Prefilter::new),
             is_prefilter_exact: query.conditions.iter().all(has_exact_prefilter),
-            attributes: BTreeSet::new(),
+            projection: Projection::new(BTreeSet::new()),
         })
     }
 }
@@ -68,28 +68,29 @@ impl TraceMatcher for ConditionMatcher {
         tags.fold(block_predicate(self.prefilter()), |predicate, (key, value)| predicate.with_tag(key, value))
     }
 
-    fn attributes(&self) -> &BTreeSet<Attribute> {
-        &self.attributes
+    fn projection(&self) -> &Projection {
+        &self.projection
+    }
+
+    fn select_rows(&self, batch: &ScanBatch<'_>) -> Result<Vec<u32>, storage::Error> {
+        let rows = batch.matching_rows(self.prefilter(), self.range())?;
+        match batch.block().filter(|_| !self.is_prefilter_exact) {
+            Some(block) => self.filter.narrow_rows(block, rows),
+            None => Ok(rows),
+        }
     }
 
     fn match_rows(
         &self,
         batch: &mut ScanBatch<'_>,
-        trace_rows: Range<usize>,
-        prefiltered: &RowSet,
+        rows: &[u32],
     ) -> Result<Option<SpanMatches>, storage::Error> {
-        let rows = trace_rows.filter(|row| prefiltered.contains(*row));
         let mut matches = SpanMatches::default();
-
         if self.is_prefilter_exact && self.query.spans_per_trace == 0 {
-            matches.total = rows.count() as u32;
+            matches.total = rows.len() as u32;
         } else {
-            let rows: Vec<usize> = rows.collect();
-            for run in rows.chunk_by(|row, next| *row + 1 == *next) {
-                let spans = batch
-                    .partial_spans(run[0]..run[0] + run.len(), &|name| self.filter.reads_column(name))?;
-                spans.iter().for_each(|span| self.observe_span(span, &mut matches));
-            }
+            let spans = batch.spans(rows, &|key| self.filter.reads_attribute(key))?;
+            spans.iter().for_each(|span| self.observe_span(span, &mut matches));
         }
         Ok((matches.total > 0).then_some(matches))
     }

@@ -1,17 +1,14 @@
 //! The interface between a search and its query language.
 
-use std::collections::BTreeSet;
-use std::ops::Range;
-
 use tricord_fragment::trace::{MatchedSpan, TraceSummary};
 use tricord_model::{SpanRecord, TraceId};
 use tricord_storage::{self as storage, traces::BlockPredicate};
 use tricord_traceql::SpanFilter;
-use tricord_traceql::ast::Attribute;
-use tricord_traceql::rows::RowSet;
 use tricord_traceql::spans::SpanSource;
 
-use super::super::span_reader::{ScanBatch, block_predicate};
+use super::super::batch::ScanBatch;
+use super::super::projection::Projection;
+use super::super::span_reader::block_predicate;
 
 /// The criteria of a trace search.
 pub(in super::super) trait TraceMatcher: Send + Sync {
@@ -31,17 +28,25 @@ pub(in super::super) trait TraceMatcher: Send + Sync {
     }
 
     /// Returns the attributes that [`TraceMatcher::evaluate`] reads.
-    fn attributes(&self) -> &BTreeSet<Attribute>;
+    fn projection(&self) -> &Projection;
 
-    /// Matches the rows of one trace that are in `prefiltered`. Returns `None` if they do not make the trace a
-    /// candidate.
+    /// Returns the rows that may make their trace a candidate.
+    fn select_rows(&self, batch: &ScanBatch<'_>) -> Result<Vec<u32>, storage::Error> {
+        batch.matching_rows(self.prefilter(), self.range())
+    }
+
+    /// Matches the selected rows of one trace. Returns `None` if they do not make the trace a candidate.
     fn match_rows(
         &self,
         _batch: &mut ScanBatch<'_>,
-        _trace_rows: Range<usize>,
-        _prefiltered: &RowSet,
+        _rows: &[u32],
     ) -> Result<Option<SpanMatches>, storage::Error> {
         Ok(Some(SpanMatches::default()))
+    }
+
+    /// Given all rows of some candidates, returns at least one row of each that is complete in the batch and matches.
+    fn narrow_rows(&self, _batch: &ScanBatch<'_>, rows: Vec<u32>) -> Result<Vec<u32>, storage::Error> {
+        Ok(rows)
     }
 
     /// Called for each span of an assembled trace before the trace is evaluated.

@@ -1,10 +1,9 @@
 //! Tests that the lists from operation indexes equal the lists from scans.
 
 use tricord_fragment::trace::TraceqlValues;
-use tricord_model::Tenant;
 
 use super::super::indexed_lists;
-use super::rollup::{SHARD, T0, TestShard};
+use super::rollup::{T0, TestShard};
 use super::*;
 
 const T0_NS: u64 = T0 * 1_000_000_000;
@@ -22,7 +21,7 @@ fn indexed_lists_match_scans() {
     ]);
     let shard = TestShard::new();
     shard.write(&spans.0);
-    let reader = shard.store().reader(&[SHARD], &Tenant::default(), i64::MIN);
+    let reader = shard.reader();
 
     let operations = indexed_lists::operations(&reader, "", (0, T0_NS + 3)).unwrap().items;
     let operations: Vec<_> = operations.iter().map(|item| [&item.service, &item.name, &item.kind]).collect();

@@ -7,7 +7,8 @@ use tricord_traceql::search::SpansetPipeline;
 use tricord_traceql::selected_attributes::SelectedAttributes;
 use tricord_traceql::spans::{AttributeValues, SpanSource, TraceTree};
 
-use super::super::large_traces::ProjectedTrace;
+use super::super::large_traces::TraceProjector;
+use super::super::projection::Projection;
 use super::super::records::RecordSpans;
 use super::*;
 
@@ -49,14 +50,15 @@ fn projected_trace_matches_full_spans() {
         "{ link:spanID = \"0000000000000000\" } | select(link:traceID, trace:id, instrumentation:name)",
     ] {
         let Body::Spans(stages) = tricord_traceql::parse(query).unwrap().body else { panic!("{query}") };
-        let mut projected = ProjectedTrace::new(spans[0].trace_id, &stage_attributes(&stages));
+        let projection = Projection::new(stage_attributes(&stages));
+        let mut projected = TraceProjector::new(&projection);
         let with_duplicates = spans.iter().chain(&spans[7..9]).rev();
         assert_eq!(
             with_duplicates.filter(|span| projected.add(span)).count(),
             spans.len(),
             "duplicates must be skipped"
         );
-        let projected = projected.into_sorted();
+        let projected = projected.finish();
         let evaluate = |source: &dyn SpanSource| {
             let (tree, selection) = (TraceTree::new(source), SelectedAttributes::new(&stages));
             let selected = |index: usize| -> Vec<(Attribute, AttributeValues<'static>)> {

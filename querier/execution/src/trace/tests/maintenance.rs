@@ -37,7 +37,7 @@ fn generate_trace(random: &mut TestShard, trace: u8) -> [SpanRecord; 5] {
         let mut record = with_service(service, &span);
         match random.random_below(30) {
             0 => record.resource = Vec::new().into(),
-            // A message with an unknown field is stored verbatim.
+            // An unknown field.
             1 => record.span = [&record.span[..], &[0xa0, 6, 1]].concat().into(),
             _ => {}
         }
@@ -113,7 +113,7 @@ fn list_queries() -> Vec<FragmentBody> {
     vec![
         FragmentBody::Operations { service: String::new(), start_ns, end_ns },
         FragmentBody::Operations { service: "pay".to_owned(), start_ns, end_ns },
-        FragmentBody::SpanTags { start_ns, end_ns },
+        values("", "{}"),
         values("resource.service.name", "{}"),
         values("span.route", r#"{ resource.service.name = "mail" && status = error }"#),
     ]

@@ -1,10 +1,9 @@
 //! Tests the statistics of requests and calls.
 
 use tricord_fragment::operation_stats::{OperationField, OperationStats, OperationStatsQuery};
-use tricord_model::Tenant;
 
 use super::super::OperationScan;
-use super::rollup::{SHARD, T0, TestShard};
+use super::rollup::{T0, TestShard};
 use super::*;
 
 const MS: u64 = 1_000_000;
@@ -76,7 +75,7 @@ fn check(spans: &[SpanRecord], expected: &[&str]) {
 
     let repeated: Vec<SpanRecord> = spans.iter().rev().chain(spans).cloned().collect();
     let node = TestShard::new();
-    let reader = || node.store().reader(&[SHARD], &Tenant::default(), i64::MIN);
+    let reader = || node.reader();
     node.write(&repeated);
     assert_eq!(scan(&reader()), stats, "buffered");
 

@@ -23,7 +23,7 @@ pub(super) fn run_metric(source: &dyn SpanReader, request: &TraceqlSeries) -> (P
 }
 
 /// A reader that ignores rollups and scans every span.
-struct FullScanReader<'a>(&'a StoreReader);
+pub(super) struct FullScanReader<'a>(pub(super) &'a dyn SpanReader);
 
 impl SpanReader for FullScanReader<'_> {
     fn visit_trace(
@@ -32,7 +32,7 @@ impl SpanReader for FullScanReader<'_> {
         range: (u64, u64),
         visit: &mut dyn FnMut(Vec<SpanRecord>) -> Result<(), storage::Error>,
     ) -> Result<(), storage::Error> {
-        SpanReader::visit_trace(self.0, id, range, visit)
+        self.0.visit_trace(id, range, visit)
     }
 
     fn visit_batches(
@@ -112,6 +112,10 @@ impl TestShard {
         spans
     }
 
+    pub(super) fn reader(&self) -> StoreReader {
+        self.store().reader(&[SHARD], &Tenant::default(), i64::MIN)
+    }
+
     pub(super) fn write(&self, spans: &[SpanRecord]) {
         self.write_to(SHARD, spans);
     }
@@ -132,7 +136,7 @@ impl TestShard {
     /// of each run.
     #[track_caller]
     fn compare_with_full_scan(&self, query: &str, step_s: u64) -> (u64, u64) {
-        let reader = self.store().reader(&[SHARD], &Tenant::default(), i64::MIN);
+        let reader = self.reader();
         let grid = tricord_series::StepGrid::covering(
             (T0 + 100) as i64 * 1_000_000_000,
             (T0 + 3 * WINDOW_S - 77) as i64 * 1_000_000_000,
@@ -154,7 +158,7 @@ impl TestShard {
 
     /// Evaluates a query in one step that covers the first window.
     fn evaluate_first_window(&self, query: &str) -> PartialSeries {
-        let reader = self.store().reader(&[SHARD], &Tenant::default(), i64::MIN);
+        let reader = self.reader();
         let request = TraceqlSeries {
             query: query.to_owned(),
             first_ns: (T0 + WINDOW_S) as i64 * 1_000_000_000,
@@ -223,7 +227,7 @@ fn unaligned_steps_read_the_rollups_of_their_whole_windows() {
     spans.extend(shard.generate_traces(100, (T0, T0 + 6 * WINDOW_S)));
     shard.write(&spans);
     shard.store().flush().unwrap();
-    let reader = shard.store().reader(&[SHARD], &Tenant::default(), i64::MIN);
+    let reader = shard.reader();
 
     let step_ns = 2 * WINDOW_S as i64 * 1_000_000_000 + 7;
     for after_ns in [(T0 + 100) as i64 * 1_000_000_000, (T0 + WINDOW_S) as i64 * 1_000_000_000 - 1] {
@@ -359,8 +363,7 @@ fn search_of_blocks_matches_search_of_records() {
     let spans = shard.generate_traces(300, (T0, T0 + 3 * WINDOW_S));
     shard.write(&spans);
     shard.store().flush().unwrap();
-    let (reader, records) =
-        (shard.store().reader(&[SHARD], &Tenant::default(), i64::MIN), InMemorySpans(spans));
+    let (reader, records) = (shard.reader(), InMemorySpans(spans));
     let equals = |field: SpanField, value: &str| {
         condition(field, ComparisonOp::Equal, ConditionValue::Text(value.to_owned()))
     };

@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use foldhash::HashMap;
 use tricord_model::SpanRecord;
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::generation::{CacheKeyKind, CacheWeight, GenerationReader};
 use crate::reader::StoreReader;
-use crate::traces::{BlockPredicate, ContextVisitor, RawMessageRef, block, spans};
+use crate::traces::{BlockPredicate, ContextVisitor, RawMessageRef, SpanBlock, block, spans};
 use crate::{Error, keys};
 
 /// An owned [`RawMessageRef`].
@@ -42,6 +43,8 @@ impl StoreReader {
         let start_ns = start_ns.max(self.horizon_ns());
         let predicate = BlockPredicate::default();
         let mut visited = BTreeSet::new();
+        // The values keep the addresses, which are the keys, from being reused.
+        let mut visited_contexts = HashMap::default();
         for source in self.span_sources((start_ns, end_ns), &predicate)?.values().flatten() {
             if let Some((generation, window_index)) = source.generation()
                 && !self.has_erased_traces(source)?
@@ -66,15 +69,25 @@ impl StoreReader {
                     return Ok(true);
                 }
 
-                let block = block.open()?;
-                let mut is_visited = vec![false; block.contexts().len()];
-                for header in
-                    block.headers().iter().filter(|header| (start_ns..=end_ns).contains(&header.start_ns))
-                {
-                    if !std::mem::replace(&mut is_visited[header.context as usize], true) {
-                        let context = &block.contexts()[header.context as usize];
+                // A block has only the contexts that its rows use.
+                let bounds = spans::bounds(block.bytes)?;
+                let index = block.load_index()?;
+                let mut is_used =
+                    vec![start_ns <= bounds.min_ns && bounds.max_ns <= end_ns; index.contexts().len()];
+                if is_used.contains(&false) {
+                    let block = SpanBlock::open(block.bytes, &index)?;
+                    let rows = block.rows_in_range((start_ns, end_ns))?;
+                    block
+                        .context_indexes(&rows)
+                        .into_iter()
+                        .for_each(|context| is_used[context as usize] = true);
+                }
+
+                for (context, _) in index.contexts().iter().zip(is_used).filter(|(_, is_used)| *is_used) {
+                    visited_contexts.entry(Arc::as_ptr(context)).or_insert_with(|| {
                         visit(context.resource[..].into(), context.scope[..].into());
-                    }
+                        Arc::clone(context)
+                    });
                 }
                 Ok(true)
             })?;

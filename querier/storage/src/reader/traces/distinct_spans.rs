@@ -1,13 +1,14 @@
 //! Scans each stored span exactly once, without assembling traces. SQL reads spans this way.
 
 use tricord_model::SpanRecord;
+use tricord_model::row_list::subtract;
 
 use super::duplicates::DuplicateFilter;
 use super::source::SpanSource;
 use crate::Error;
 use crate::reader::StoreReader;
 use crate::traces::spans::{self, StoredBlock};
-use crate::traces::{BlockPredicate, DistinctSpans, DistinctSpansVisitor, LazySpanBlock};
+use crate::traces::{BlockPredicate, DistinctSpans, DistinctSpansVisitor, SpanBlock};
 
 const NANOS_PER_MS: u64 = 1_000_000;
 
@@ -150,29 +151,27 @@ impl<'s> DistinctSpanScan<'s> {
             return self.visit_records(&stored.decode()?, duplicates);
         }
 
-        let mut block = LazySpanBlock::read(stored)?;
-        let mut rows = block.candidate_rows(self.predicate);
-        let mut shared_rows: Vec<u32> = Vec::new();
+        let index = stored.load_index()?;
+        let cache = self.reader.column_cache(stored);
+        let Some(mut block) =
+            SpanBlock::open_matching(stored.bytes, &index, self.predicate, start_ns, cache)?
+        else {
+            return Ok(());
+        };
+
+        let mut rows = block.rows_in_range((start_ns, end_ns))?;
         if duplicates.is_enabled() {
-            for (_, trace_rows) in block.traces().filter(|(id, _)| duplicates.may_have_duplicates(id)) {
-                let start = rows.partition_point(|row| (*row as usize) < trace_rows.start);
-                shared_rows.extend(rows[start..].iter().take_while(|row| (**row as usize) < trace_rows.end));
-            }
+            let shared =
+                block.traces(&rows).into_iter().filter(|trace| duplicates.may_have_duplicates(&trace.id));
+            let shared_rows = Vec::from_iter(shared.flat_map(|trace| &rows[trace.indexes]).copied());
+
+            let spans = block.spans(&shared_rows)?;
+            let copies = shared_rows.iter().zip(&spans).filter(|(_, span)| !duplicates.insert(span));
+            subtract(&mut rows, &Vec::from_iter(copies.map(|(row, _)| *row)));
         }
 
-        let shared_spans = block.spans(&shared_rows)?;
-        let copies = shared_rows.iter().zip(&shared_spans).filter(|(_, span)| !duplicates.insert(span));
-        let copies: Vec<u32> = copies.map(|(row, _)| *row).collect();
-        if !copies.is_empty() {
-            rows.retain(|row| copies.binary_search(row).is_err());
-        }
-
-        if !rows.is_empty() && (bounds.min_ns < start_ns || bounds.max_ns > end_ns) {
-            let times = block.start_times()?;
-            rows.retain(|row| (start_ns..=end_ns).contains(&times[*row as usize]));
-        }
-
-        if rows.is_empty() { Ok(()) } else { self.emit(DistinctSpans::Block(Box::new(block), rows)) }
+        block.select(rows);
+        if block.rows().is_empty() { Ok(()) } else { self.emit(DistinctSpans::Block(Box::new(block))) }
     }
 
     fn emit(&mut self, spans: DistinctSpans<'_>) -> Result<(), Error> {

@@ -15,10 +15,7 @@ use crate::generation::{CacheKeyKind, GenerationReader};
 use crate::keys::{self, KeySection};
 use crate::reader::StoreReader;
 use crate::traces::rollup::service_name;
-use crate::traces::{LazySpanBlock, RollupResolution, column, spans};
-
-/// Field number of `Span.trace_state`.
-const TRACE_STATE_FIELD: u32 = 3;
+use crate::traces::{ColumnId, RollupResolution, SpanBlock, spans};
 
 impl StoreReader {
     /// Returns the roll-ups of one shard's sources in a window, if they count each stored span once. The
@@ -55,7 +52,7 @@ impl StoreReader {
             reader.scan(keys::DATA, &from, &to, &mut |key, block| {
                 self.check_cancel()?;
                 self.bytes_read.fetch_add(block.len() as u64, Ordering::Relaxed);
-                if spans::is_legacy(block) || !is_counted_exactly(&mut LazySpanBlock::read(block.into())?)? {
+                if spans::is_legacy(block) || !is_counted_exactly(&SpanBlock::read(block)?)? {
                     mismatches.insert(keys::block_number(key)?);
                 }
                 Ok(mismatches.is_empty())
@@ -67,18 +64,14 @@ impl StoreReader {
 }
 
 /// Returns whether all spans of a block have a weight of 1, and either a non-empty service name or none.
-fn is_counted_exactly(block: &mut LazySpanBlock<'_>) -> Result<bool, Error> {
-    let keeps_all = |state: &str| HeadSampling::from_trace_state(state).keeps_all();
+fn is_counted_exactly(block: &SpanBlock<'_>) -> Result<bool, Error> {
     let has_plain_service = |resource: &[u8]| {
         !service_name(resource).is_empty()
             || protobuf::messages(resource, 1).all(|attribute| protobuf::text(attribute, 1) != "service.name")
     };
-    let verbatim_rows = block.verbatim_rows()?;
-    let verbatim_spans = block.spans(&verbatim_rows)?;
-    let rows: Vec<u32> = (0..block.rows() as u32).collect();
-    let states = block.column(column::STATE, &rows)?.unwrap_or_default().values;
-    Ok(!block.has_weights()
-        && states.iter().all(|state| keeps_all(state.as_str()))
-        && verbatim_spans.iter().all(|span| keeps_all(protobuf::text(&span.span, TRACE_STATE_FIELD)))
+    let states = block.column(ColumnId::TraceState)?;
+
+    Ok(!block.has_trace_weights()
+        && states.values().all(|state| HeadSampling::from_trace_state(state.text()).keeps_all())
         && block.contexts().iter().all(|context| has_plain_service(&context.resource[..])))
 }

@@ -157,9 +157,9 @@ fn run_scan(
                 collector.scanned_spans += spans.len() as u64;
                 rows::visit_records(spans, range, &mut |operation, _| collector.add(operation));
             }
-            SpanBatch::Block(mut block) => {
-                collector.scanned_spans += block.rows() as u64;
-                rows::visit_block(&mut block, range, &mut |operation, _| collector.add(operation))?;
+            SpanBatch::Block(block) => {
+                collector.scanned_spans += block.rows().len() as u64;
+                rows::visit_block(&block, range, &mut |operation, _| collector.add(operation))?;
             }
             // The predicate allows no roll-ups.
             SpanBatch::Rollup(_) => {}

@@ -16,6 +16,7 @@ use crate::shard::Shard;
 use crate::shard::handle::ShardHandle;
 use crate::signal::Signal;
 use crate::tombstone::PendingSampling;
+use crate::traces::block::ColumnCache;
 use crate::traces::block_scan::{BlockScan, BlockVisitor};
 use crate::traces::chunk::SpanChunk;
 use crate::traces::segment::{SpanSegment, SpanSegments};
@@ -184,6 +185,13 @@ impl StoreReader {
             }
         }
         Ok(windows)
+    }
+
+    /// Returns the cache for the columns of a block, unless its index lasts only for this query.
+    pub(super) fn column_cache(&self, block: StoredBlock<'_>) -> Option<ColumnCache<'_>> {
+        block
+            .index
+            .map(|_| ColumnCache { cache: &self.core.cache, is_read_only: self.io_policy.is_background })
     }
 
     /// Returns whether a source, or another window of its generation, has spans of a trace.

@@ -9,9 +9,10 @@ use tricord_model::TraceId;
 use super::duplicates::DuplicateFilter;
 use super::range_to_ms;
 use super::source::{SourcesByWindow, SpanSource};
+use super::trace_lookup::TraceLookup;
 use crate::Error;
 use crate::reader::StoreReader;
-use crate::traces::{BlockPredicate, SpanBatch, SpanBlock};
+use crate::traces::{BlockPredicate, SpanBatch, SpanBlock, spans};
 
 /// Determines whether a trace in a [`SpanBatch`] also has spans outside that batch.
 pub struct TraceLocator<'a> {
@@ -31,7 +32,7 @@ pub struct TraceLocator<'a> {
     /// The traces with duplicates among `sources`. Loaded on first use.
     duplicates: OnceCell<DuplicateFilter>,
     /// The shard's sources in all windows, one for each trace index. Computed on first use.
-    nearby_sources: OnceCell<Vec<&'a SpanSource<'a>>>,
+    nearby_sources: OnceCell<Vec<TraceLookup<'a>>>,
 }
 
 /// Receives a batch and returns whether to continue the scan.
@@ -191,12 +192,18 @@ impl<'a> TraceLocator<'a> {
             }
 
             let index = block.load_index()?;
-            let Some(rows) = SpanBlock::open_matching(block.bytes, &index, predicate, range.0, horizon_ns)?
+            let start_ns = range.0.max(horizon_ns);
+            let cache = reader.column_cache(block);
+            let Some(mut rows) = SpanBlock::open_matching(block.bytes, &index, predicate, start_ns, cache)?
             else {
                 return Ok(true);
             };
+            if spans::bounds(block.bytes)?.min_ns < horizon_ns {
+                rows.select(rows.rows_in_range((horizon_ns, u64::MAX))?);
+            }
+
             self.boundary_traces = index.boundary_traces(block.bytes);
-            Ok(visit(SpanBatch::Block(Box::new(rows)), self)?.is_continue())
+            Ok(rows.rows().is_empty() || visit(SpanBatch::Block(Box::new(rows)), self)?.is_continue())
         })
     }
 
@@ -237,7 +244,7 @@ impl<'a> TraceLocator<'a> {
         }
 
         for other in self.nearby_sources.get_or_init(|| self.find_nearby_sources()) {
-            if !other.has_same_index(self.source) && self.reader.has_trace(other, id)? {
+            if !other.source.has_same_index(self.source) && other.has_trace(id)? {
                 return Ok(false);
             }
         }
@@ -285,10 +292,10 @@ impl<'a> TraceLocator<'a> {
     }
 
     /// Returns the sources of the batch's shard. A trace never spans shards.
-    fn find_nearby_sources(&self) -> Vec<&'a SpanSource<'a>> {
+    fn find_nearby_sources(&self) -> Vec<TraceLookup<'a>> {
         let sources = self.windows.values().flatten();
         let mut nearby: Vec<_> = sources.filter(|source| source.is_same_shard(self.source)).collect();
         nearby.dedup_by(|source, previous| source.has_same_index(previous));
-        nearby
+        nearby.into_iter().map(|source| TraceLookup::new(self.reader, source)).collect()
     }
 }

@@ -1,24 +1,22 @@
-//! Finds the columns of a span block by name, and opens them only when a value must be decoded.
-
-use std::sync::Arc;
+//! Finds the string columns of a span block by name.
 
 use tricord_model::codec::Reader;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::BlockIndex;
-use super::column_cache::MAX_CACHED_COLUMNS;
+use super::column_id::ColumnId;
 use super::layout::malformed_block;
+use super::message::column::{BOOL, CODE, FLOAT, INT, KIND, MESSAGE, NAME, OTHER, STATE, TEXT};
 use crate::Error;
-use crate::columns::metadata::{DictionaryColumn, MetadataLayout, MetadataReader};
+use crate::columns::metadata::MetadataLayout;
 
-/// The names and shapes of a block's columns. All queries on the block share it.
+/// The names and shapes of a block's string columns. All queries on the block share it.
 pub(super) struct ColumnDirectory {
     pub(super) layout: MetadataLayout,
-    pub(super) may_have_empty_row: bool,
+    pub(super) may_have_verbatim_rows: bool,
     /// The position of the columns in the block.
     offset: usize,
-    /// A query looks up each attribute with every type prefix, and comparing the names would miss the CPU cache.
-    name_hashes: Box<[u16]>,
+    /// The hash of each name without its letter. Comparing the names would miss the CPU cache.
+    key_hashes: Box<[u16]>,
 }
 
 impl ColumnDirectory {
@@ -30,60 +28,51 @@ impl ColumnDirectory {
             return Err(malformed_block());
         }
 
-        let name_hashes = layout.names().iter().map(String::as_str).map(hash_name).collect();
-        let may_have_empty_row = layout.may_have_empty_row();
-        Ok(Self { layout, may_have_empty_row, offset, name_hashes })
+        let key_hashes = layout.names().iter().map(|name| hash_key(&name[1..])).collect();
+        let may_have_verbatim_rows = layout.may_have_empty_row();
+        Ok(Self { layout, may_have_verbatim_rows, offset, key_hashes })
     }
 
-    pub(super) fn name_index(&self, name: &str) -> Option<usize> {
-        let wanted_hash = hash_name(name);
-        let mut entries = self.name_hashes.iter().zip(self.layout.names());
-        entries.position(|(hash, candidate)| *hash == wanted_hash && candidate == name)
-    }
-}
-
-fn hash_name(name: &str) -> u16 {
-    xxh3_64(name.as_bytes()) as u16
-}
-
-/// One query's reader of a block's columns, which is created on first use.
-pub(super) struct LazyColumnReader<'a> {
-    pub(super) directory: Arc<ColumnDirectory>,
-    block: &'a [u8],
-    reader: Option<MetadataReader<'a>>,
-    /// The number of columns that were loaded into the index's cache. It is limited, because a query that reads
-    /// all columns would only evict its own entries.
-    cache_loads: usize,
-}
-
-impl<'a> LazyColumnReader<'a> {
-    pub(super) fn new(block: &'a [u8], directory: Arc<ColumnDirectory>) -> Self {
-        Self { directory, block, reader: None, cache_loads: 0 }
+    /// Returns the part of `block` that has the columns.
+    pub(super) fn encoded<'a>(&self, block: &'a [u8]) -> &'a [u8] {
+        &block[self.offset..]
     }
 
-    /// Returns the values of a column in the ascending `rows`, from the cache of `index` if possible.
-    pub(super) fn column(
-        &mut self,
-        index: &BlockIndex,
-        name_index: usize,
-        rows: &[u32],
-    ) -> Result<DictionaryColumn, Error> {
-        if let Some(cache) = &index.column_cache {
-            // A scan of all rows often covers more blocks than the read cache holds, so it does not fill the cache.
-            let is_selective = rows.len() < index.span_count();
-            if is_selective && self.cache_loads < MAX_CACHED_COLUMNS && !cache.contains(name_index) {
-                self.cache_loads += 1;
-                cache.load(self.open(), name_index)?;
+    /// Returns whether a row has no column values, so that its remainder is its message or empty.
+    pub(super) fn is_verbatim(&self, row: u32) -> bool {
+        self.may_have_verbatim_rows && self.layout.is_row_empty(row as usize)
+    }
+
+    /// Returns the string columns that have the values of a span's field or attribute: the index of each name, and the
+    /// letter of its type.
+    pub(super) fn find(&self, id: ColumnId<'_>) -> Vec<(usize, u8)> {
+        let (letter, key, value_type) = match id {
+            ColumnId::Name => (NAME, "", TEXT),
+            ColumnId::Kind => (KIND, "", INT),
+            ColumnId::StatusCode => (CODE, "", INT),
+            ColumnId::StatusMessage => (MESSAGE, "", TEXT),
+            ColumnId::TraceState => (STATE, "", TEXT),
+            ColumnId::Attribute(_, key) => ("", key, OTHER),
+            _ => return Vec::new(),
+        };
+
+        let wanted_hash = hash_key(key);
+        let candidates = self.key_hashes.iter().enumerate().filter(|(_, hash)| **hash == wanted_hash);
+        let found = candidates.filter_map(|(index, _)| {
+            let (stored_letter, stored_key) = self.layout.names()[index].split_at(1);
+            match stored_letter.as_bytes()[0] {
+                _ if stored_key != key => None,
+                _ if stored_letter == letter => Some((index, value_type)),
+                value_type @ (TEXT | INT | FLOAT | BOOL | OTHER) if letter.is_empty() => {
+                    Some((index, value_type))
+                }
+                _ => None,
             }
-            if let Some(column) = cache.select(name_index, rows) {
-                return Ok(column);
-            }
-        }
-        self.open().column_at(name_index, rows.iter().map(|row| *row as usize))
+        });
+        found.collect()
     }
+}
 
-    pub(super) fn open(&mut self) -> &mut MetadataReader<'a> {
-        let encoded = &self.block[self.directory.offset..];
-        self.reader.get_or_insert_with(|| self.directory.layout.clone().into_reader(encoded))
-    }
+fn hash_key(key: &str) -> u16 {
+    xxh3_64(key.as_bytes()) as u16
 }

@@ -12,11 +12,13 @@ use foldhash::fast::RandomState;
 use parking_lot::{Mutex, RwLock};
 use tricord_model::codec::{Reader, Writer};
 use tricord_model::{SpanRecord, Tenant, TraceId};
+use tricord_otlp::canonical_bytes;
+use tricord_otlp::schema::{RESOURCE, SCOPE};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::super::rollup::service_name;
-use super::SpanHeader;
-use super::filter::resource_hashes;
+use super::filter::attribute_hashes;
+use super::{AttributeScope, SpanHeader};
 use crate::Error;
 use crate::catalog::resource_key;
 
@@ -98,14 +100,22 @@ impl ContextInterner {
 }
 
 impl SpanContext {
-    /// Returns the shared instance of an encoded context.
+    /// Returns the shared instance of an encoded context. Its resource and scope have their canonical encoding.
     pub(crate) fn intern(encoded: &[u8]) -> Result<Arc<Self>, Error> {
-        let hash = HASHER.hash_one(encoded);
-        if let Some(context) = INTERNER.read().find(hash, encoded) {
+        if let Some(context) = INTERNER.read().find(HASHER.hash_one(encoded), encoded) {
             return Ok(context);
         }
 
-        let context = Self::decode(&Bytes::copy_from_slice(encoded))?;
+        let input = &mut Reader::new(encoded);
+        let mut canonical = Vec::with_capacity(encoded.len());
+        let out = &mut Writer::new(&mut canonical);
+        for schema in [&RESOURCE, &SCOPE] {
+            out.bytes(&canonical_bytes(schema, input.bytes()?));
+            out.str(input.str()?);
+        }
+
+        let hash = HASHER.hash_one(canonical.as_slice());
+        let context = Self::decode(&Bytes::copy_from_slice(&canonical))?;
         Ok(INTERNER.write().insert(hash, context))
     }
 
@@ -191,7 +201,8 @@ impl SpanContext {
 
     /// Returns the Bloom filter entries of the resource.
     pub(super) fn filter_hashes(&self) -> &[u64] {
-        self.filter_hashes.get_or_init(|| resource_hashes(&self.resource))
+        self.filter_hashes
+            .get_or_init(|| attribute_hashes(AttributeScope::Resource, &self.resource).collect())
     }
 
     /// Returns the memory usage divided by the current number of owners.

@@ -1,9 +1,8 @@
 //! Per-block Bloom filter on attributes, so that a search for a value such as an order ID opens few blocks.
 //!
 //! The filter contains the key-value pairs of span and resource attributes. With 20 bits and 10 probes per
-//! entry, the false positive rate is about 1 in 10,000. An empty filter matches everything. A block gets an
-//! empty filter if any of its spans is stored verbatim, because the attributes of that span are not in any
-//! column.
+//! entry, the false positive rate is about 1 in 10,000. An empty filter, which older releases wrote for
+//! some blocks, matches everything.
 //!
 //! For Jaeger's tag search, the filter also contains the *secondary keys*: the attribute keys of events, links and
 //! instrumentation scopes. Older releases omitted them; see [`has_secondary_keys`].
@@ -17,16 +16,13 @@ use tricord_model::{TraceId, protobuf};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::super::rollup::RollupResolution;
+use super::AttributeScope;
 use super::context::{ServiceTag, SpanContext};
 
 const BITS_PER_ENTRY: usize = 20;
 const PROBES_PER_ENTRY: u64 = 10;
 /// Field number of `AnyValue.string_value`.
 const STRING_VALUE_FIELD: u32 = 1;
-/// Field numbers of a span's events and links, each with the field number of their attributes.
-const EVENT_AND_LINK_FIELDS: [(u32, u32); 2] = [(11, 3), (13, 4)];
-/// Field number of `InstrumentationScope.attributes`.
-const SCOPE_ATTRIBUTES_FIELD: u32 = 3;
 /// Distinguishes the hash of a secondary key from the hash of a span or resource attribute.
 const SECONDARY_KEY_SEED: u64 = 1;
 
@@ -192,13 +188,12 @@ fn hash_attribute(key: &str, value: Option<&str>) -> u64 {
     value.map_or(key_hash, |value| hash_string_value(key_hash, value))
 }
 
-/// Hashes the attributes of an encoded OTLP resource.
-pub(super) fn resource_hashes(resource: &[u8]) -> Vec<u64> {
-    let hash = |attribute| {
-        let value = protobuf::text(protobuf::bytes(attribute, 2), STRING_VALUE_FIELD);
-        hash_attribute(protobuf::text(attribute, 1), (!value.is_empty()).then_some(value))
-    };
-    protobuf::messages(resource, 1).map(hash).collect()
+/// Hashes the attributes of an encoded OTLP resource or span.
+pub(super) fn attribute_hashes(scope: AttributeScope, message: &[u8]) -> impl Iterator<Item = u64> {
+    scope.attributes(message).map(|(key, value)| {
+        let value = protobuf::text(value, STRING_VALUE_FIELD);
+        hash_attribute(std::str::from_utf8(key).unwrap_or_default(), (!value.is_empty()).then_some(value))
+    })
 }
 
 fn hash_string_value(key_hash: u64, value: &str) -> u64 {
@@ -218,7 +213,6 @@ fn bit_positions(hash: u64, bytes: usize) -> impl Iterator<Item = usize> {
 #[derive(Debug, Default)]
 pub(super) struct BloomFilterBuilder {
     hashes: HashSet<u64, foldhash::fast::RandomState>,
-    is_disabled: bool,
 }
 
 impl BloomFilterBuilder {
@@ -235,34 +229,22 @@ impl BloomFilterBuilder {
     /// Adds the attributes of a resource and the attribute keys of its scope.
     pub(super) fn add_context(&mut self, context: &SpanContext) {
         self.hashes.extend(context.filter_hashes());
-        self.add_secondary_keys(&context.scope, SCOPE_ATTRIBUTES_FIELD);
+        self.add_secondary_keys(AttributeScope::Instrumentation, &context.scope);
     }
 
-    /// Adds the attribute keys of the events and links in a span's remainder.
-    pub(super) fn add_events_and_links(&mut self, remainder: &[u8]) {
-        for (list_field, attributes_field) in EVENT_AND_LINK_FIELDS {
-            for message in protobuf::messages(remainder, list_field) {
-                self.add_secondary_keys(message, attributes_field);
-            }
-        }
+    /// Adds the attribute keys of the events and links in a span's remainder, and the attributes of a verbatim span.
+    pub(super) fn add_remainder(&mut self, remainder: &[u8]) {
+        self.hashes.extend(attribute_hashes(AttributeScope::Span, remainder));
+        self.add_secondary_keys(AttributeScope::Event, remainder);
+        self.add_secondary_keys(AttributeScope::Link, remainder);
     }
 
-    fn add_secondary_keys(&mut self, message: &[u8], attributes_field: u32) {
-        let keys =
-            protobuf::messages(message, attributes_field).map(|attribute| protobuf::bytes(attribute, 1));
-        self.hashes.extend(keys.map(|key| xxh3_64_with_seed(key, SECONDARY_KEY_SEED)));
-    }
-
-    /// Makes the filter match everything, because the block has attributes that were not added.
-    pub(super) fn disable(&mut self) {
-        self.is_disabled = true;
+    fn add_secondary_keys(&mut self, scope: AttributeScope, message: &[u8]) {
+        let attributes = scope.messages(message).flat_map(|message| scope.attributes(message));
+        self.hashes.extend(attributes.map(|(key, _)| xxh3_64_with_seed(key, SECONDARY_KEY_SEED)));
     }
 
     pub(super) fn finish(self) -> Vec<u8> {
-        if self.is_disabled {
-            return Vec::new();
-        }
-
         // The additional byte is the marker for `has_secondary_keys`.
         let mut filter = vec![0u8; (self.hashes.len() * BITS_PER_ENTRY).div_ceil(8) + 1];
         for hash in &self.hashes {
@@ -306,11 +288,8 @@ mod tests {
     }
 
     #[test]
-    fn disabled_filter_matches_everything() {
-        let mut filter = BloomFilterBuilder::default();
-        filter.add("a", Some("b"));
-        filter.disable();
-        assert!(BlockPredicate::new([("c", "d")]).may_match(&filter.finish()));
+    fn empty_filter_matches_everything() {
+        assert!(BlockPredicate::new([("c", "d")]).may_match(&[]));
         assert!(!BlockPredicate::new([("c", "d")]).may_match(&BloomFilterBuilder::default().finish()));
     }
 }

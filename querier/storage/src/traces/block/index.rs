@@ -4,13 +4,13 @@
 //! of blocks on disk.
 
 use std::ops::Range;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use tricord_model::TraceId;
 use tricord_model::codec::Reader;
 use tricord_model::logs::frame::{self, EncodedFrame};
 
-use super::column_cache::ColumnCache;
 use super::column_directory::ColumnDirectory;
 use super::context::{ServiceTag, SpanContext};
 use super::layout::{HeaderLayout, malformed_block, read_preamble};
@@ -25,6 +25,8 @@ const COLUMN_LAYOUT_BYTES: usize = 2 << 10;
 const HEADER_BATCH_ROWS: usize = 128;
 /// The number of rows of a byte plane that fit into a CPU cache line.
 const CACHE_LINE_ROWS: usize = 64;
+
+static NEXT_INDEX_ID: AtomicU64 = AtomicU64::new(0);
 
 /// The verified content of a frame.
 enum FrameContent {
@@ -69,6 +71,8 @@ struct TraceEntry {
 
 /// The index of a columnar block. Its methods must receive the block that it was built from.
 pub(crate) struct BlockIndex {
+    /// Identifies the block in the cache keys of its columns.
+    pub(super) id: u64,
     pub(super) boundary: BoundaryFlags,
     pub(super) has_weights: bool,
     pub(super) contexts: Vec<Arc<SpanContext>>,
@@ -85,8 +89,6 @@ pub(crate) struct BlockIndex {
     pub(super) remainders_offset: usize,
     columns_offset: usize,
     columns: OnceLock<Arc<ColumnDirectory>>,
-    /// Only a block on disk has this cache, because the read cache bounds the memory of its index.
-    pub(super) column_cache: Option<ColumnCache>,
     /// The ascending positions of the traces that have an error span. They are known only in segments.
     pub(super) error_traces: Option<Vec<u32>>,
     /// The approximate memory usage.
@@ -101,7 +103,6 @@ impl BlockIndex {
         let ids = FrameContent::read(block, &mut input)?;
         let stored_contexts = SpanContext::intern_all(&frame::read(&mut input)?)?;
 
-        let column_cache = summary.is_none().then(ColumnCache::default);
         let (mut contexts, error_traces) = match summary {
             Some(summary) => (summary.contexts, Some(summary.error_traces)),
             None => (stored_contexts, None),
@@ -112,6 +113,7 @@ impl BlockIndex {
         EncodedFrame::skip(&mut input)?;
 
         let mut index = Self {
+            id: NEXT_INDEX_ID.fetch_add(1, Ordering::Relaxed),
             boundary: preamble.boundary,
             has_weights: !preamble.weights.is_empty(),
             context_services: contexts.iter().map(|context| context.service_tag).collect(),
@@ -125,7 +127,6 @@ impl BlockIndex {
             remainders_offset,
             columns_offset: block.len() - input.rest().len(),
             columns: OnceLock::new(),
-            column_cache,
             error_traces,
             memory_bytes: 0,
         };
@@ -195,7 +196,6 @@ impl BlockIndex {
             + size_of_val(self.service_traces.as_slice())
             + size_of_val(self.service_ends.as_slice())
             + self.error_traces.as_ref().map_or(0, |traces| traces.capacity() * size_of::<u32>())
-            + self.column_cache.as_ref().map_or(0, |_| ColumnCache::max_bytes(self.layout.rows))
             + COLUMN_LAYOUT_BYTES
             + self.layout.rows
     }
@@ -237,7 +237,7 @@ impl BlockIndex {
     }
 
     pub(super) fn weight(&self, trace: u32) -> u32 {
-        self.traces[trace as usize].weight
+        if self.has_weights { self.traces[trace as usize].weight } else { 1 }
     }
 
     /// Returns the ascending positions of the traces that may have a span of `service`, and that have a span which

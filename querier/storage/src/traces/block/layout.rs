@@ -11,6 +11,7 @@ use super::{BOUNDS_BYTES, BoundaryFlags, SAMPLED_VERSION, SpanContext, VERSION};
 use crate::Error;
 use crate::block::integers::zigzag_decode;
 use crate::columns::byte_planes::BytePlanes;
+use crate::columns::metadata::MetadataLayout;
 
 pub(super) fn malformed_block() -> Error {
     Error::corrupt("malformed span block")
@@ -58,6 +59,15 @@ pub(crate) fn decode_contexts(block: &[u8]) -> Result<Vec<Arc<SpanContext>>, Err
 pub(crate) fn span_count(block: &[u8]) -> Result<usize, Error> {
     let (_, mut input) = read_preamble(block)?;
     Ok(HeaderLayout::read(&frame::read(&mut input)?)?.rows)
+}
+
+/// Returns whether any row of a block has no column values.
+pub(super) fn may_have_verbatim_rows(block: &[u8]) -> Result<bool, Error> {
+    let (_, mut input) = read_preamble(block)?;
+    for _ in 0..4 {
+        EncodedFrame::skip(&mut input)?;
+    }
+    Ok(MetadataLayout::read(&mut input, span_count(block)?)?.may_have_empty_row())
 }
 
 /// The fields of the header frame, and the locations of its integer columns.
@@ -112,6 +122,41 @@ impl HeaderLayout {
     pub(super) fn trace_rows(&self, trace: u32) -> Range<usize> {
         let start = trace.checked_sub(1).map_or(0, |previous| self.trace_ends[previous as usize]);
         start as usize..self.trace_ends[trace as usize] as usize
+    }
+
+    /// Iterates over the rows of the traces at ascending positions, with one range for adjacent traces.
+    pub(super) fn trace_runs(&self, traces: &[u32]) -> impl Iterator<Item = Range<usize>> {
+        let runs = traces.chunk_by(|trace, next| trace + 1 == *next);
+        runs.map(|run| self.trace_rows(run[0]).start..self.trace_rows(run[run.len() - 1]).end)
+    }
+
+    /// Returns the rows of the traces at ascending positions.
+    pub(super) fn rows_of_traces(&self, traces: &[u32]) -> Vec<u32> {
+        let mut rows = Vec::with_capacity(self.trace_runs(traces).map(|run| run.len()).sum());
+        self.trace_runs(traces).for_each(|run| rows.extend(run.start as u32..run.end as u32));
+        rows
+    }
+
+    /// Iterates over the traces that have any of the ascending `rows`: the position of each, and the indexes of its rows
+    /// in `rows`.
+    pub(super) fn split_by_trace(&self, rows: &[u32]) -> impl Iterator<Item = (u32, Range<usize>)> {
+        let mut position = rows.first().map_or(0, |row| self.trace_ends.partition_point(|end| end <= row));
+        let mut start = 0;
+
+        std::iter::from_fn(move || {
+            let first_row = *rows.get(start)?;
+            position += self.trace_ends[position..].iter().take_while(|end| **end <= first_row).count();
+            let end_row = self.trace_ends[position];
+
+            // Lists often have all remaining rows of a trace.
+            let max_len = (end_row - first_row) as usize;
+            let len = match rows.get(start + max_len - 1) {
+                Some(row) if *row < end_row => max_len,
+                _ => rows[start..].iter().take_while(|row| **row < end_row).count(),
+            };
+            start += len;
+            Some((position as u32, start - len..start))
+        })
     }
 
     /// Decodes the start time of each span, in nanoseconds.

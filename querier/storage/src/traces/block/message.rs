@@ -1,269 +1,268 @@
 //! Converts between an OTLP span message and named string columns.
 //!
 //! An attribute's column name is a lowercase type letter followed by its key. Span fields use a single
-//! uppercase letter. The fields between the attributes and the status (events, links and dropped counts) are
-//! kept as raw bytes, called the remainder.
+//! uppercase letter. The other fields (events, links, dropped counts and unknown fields) stay encoded, and are
+//! called the remainder.
 //!
-//! Clients normally write fields in field number order. A message that would not round-trip byte for byte is
-//! stored verbatim.
+//! The columns depend only on the content of a message, and converting them back gives its canonical encoding.
 
+use std::borrow::Cow;
 use std::fmt::Write as _;
 use std::ops::Range;
 
 use itoa::{Buffer, Integer};
 
 use tricord_model::codec::Writer;
-use tricord_model::protobuf::{ProtoFields, WireValue, bytes, number, parse_short_key_value, text};
+use tricord_model::protobuf::{ProtoFields, WireError, WireValue, parse_short_key_value, put, text};
 use tricord_model::{SpanView, TraceId};
+use tricord_otlp::schema::{KEY_VALUE, SPAN};
+use tricord_otlp::{canonical_bytes, canonicalize};
 
 use super::SpanHeader;
 use column::{BOOL, CODE, FLAGS, FLOAT, INT, KIND, MESSAGE, NAME, OTHER, STATE, TEXT};
 
-/// Column names and attribute type prefixes in a span block.
-pub mod column {
+/// Column names and attribute type prefixes in a span block. A field with its default value is omitted.
+pub(super) mod column {
     /// `trace_state`
-    pub const STATE: &str = "T";
+    pub(in super::super) const STATE: &str = "T";
     /// `name`
-    pub const NAME: &str = "N";
+    pub(in super::super) const NAME: &str = "N";
     /// `kind`, as its number
-    pub const KIND: &str = "K";
-    /// `status.code`, as its number. Present whenever the span has a status, even an empty one.
-    pub const CODE: &str = "C";
+    pub(in super::super) const KIND: &str = "K";
+    /// `status.code`, as its number. Present whenever the status has a message.
+    pub(in super::super) const CODE: &str = "C";
     /// `status.message`
-    pub const MESSAGE: &str = "M";
+    pub(in super::super) const MESSAGE: &str = "M";
     /// `flags`
-    pub const FLAGS: &str = "F";
+    pub(in super::super) const FLAGS: &str = "F";
     /// Prefix for string attributes.
-    pub const TEXT: u8 = b's';
+    pub(in super::super) const TEXT: u8 = b's';
     /// Prefix for integer attributes.
-    pub const INT: u8 = b'i';
+    pub(in super::super) const INT: u8 = b'i';
     /// Prefix for floating-point attributes.
-    pub const FLOAT: u8 = b'd';
+    pub(in super::super) const FLOAT: u8 = b'd';
     /// Prefix for boolean attributes, stored as 0 or 1.
-    pub const BOOL: u8 = b'b';
+    pub(in super::super) const BOOL: u8 = b'b';
     /// Prefix for attributes of any other type, stored as the hex-encoded `KeyValue`.
-    pub const OTHER: u8 = b'x';
-}
-
-/// A column value: a string borrowed from the span, or the range of a formatted value in a scratch buffer.
-#[derive(Clone, Debug)]
-pub(super) enum FieldText<'a> {
-    Borrowed(&'a str),
-    Formatted(Range<usize>),
+    pub(in super::super) const OTHER: u8 = b'x';
 }
 
 /// A column's letter and its attribute key. The key is empty for span fields.
 pub(super) type ColumnName<'a> = (u8, &'a str);
 
-/// A span message split into column values and raw bytes.
-#[derive(Debug, Default)]
-pub(super) struct DecomposedSpan<'a> {
-    /// Column names and values, in message order.
-    pub(super) pairs: Vec<(ColumnName<'a>, FieldText<'a>)>,
-    /// The raw fields between the attributes and the status.
-    pub(super) remainder: &'a [u8],
-    pub(super) parent: &'a [u8],
-    /// Whether [`encode`] reproduces the message exactly. This holds if the fields are in order and their
-    /// re-encoded lengths add up to the message length, which rules out overlong encodings and unknown
-    /// fields.
-    pub(super) round_trips: bool,
-}
+/// A column's name, and the range of its value in a text buffer.
+type ColumnPair<'a> = (ColumnName<'a>, Range<usize>);
 
 /// The size of the IDs and times in a message.
 pub(super) const HEADER_BYTES: usize = 56;
 /// The typical size of the tags and lengths of a column value in a message.
 pub(super) const PAIR_OVERHEAD_BYTES: usize = 7;
 
-/// Avoids formatting single digits, which covers most span kinds and status codes.
-const DIGITS: [&str; 10] = ["0", "1", "2", "3", "4", "5", "6", "7", "8", "9"];
-
-fn push_number(number: impl Integer, scratch: &mut String) {
-    scratch.push_str(Buffer::new().format(number));
+/// A span message split into column values and its remainder. The buffers are reused for the next span.
+#[derive(Debug, Default)]
+pub(super) struct DecomposedSpan<'a> {
+    /// The values in the order of their field numbers.
+    pub(super) pairs: Vec<ColumnPair<'a>>,
+    pub(super) remainder: Vec<u8>,
+    pub(super) parent: Option<[u8; 8]>,
+    attributes: Vec<ColumnPair<'a>>,
+    /// The fields of the remainder before they get their canonical encoding.
+    other_fields: Vec<u8>,
 }
 
-/// Returns the encoded size of a length-delimited field with a one-byte tag and `len` bytes of content.
-fn field_len(len: usize) -> usize {
-    1 + Writer::bytes_len(len)
+/// The fields of a span that occur once.
+#[derive(Default)]
+struct SingleFields<'a> {
+    trace_id: &'a [u8],
+    span_id: &'a [u8],
+    state: &'a str,
+    parent: &'a [u8],
+    name: &'a str,
+    kind: u64,
+    start_ns: u64,
+    end_ns: u64,
+    status_message: &'a str,
+    status_code: u64,
+    flags: u32,
 }
 
-/// Splits a span message into `parts`, and appends formatted values to `scratch`.
-pub(super) fn decompose<'a>(record: &SpanView<'a>, parts: &mut DecomposedSpan<'a>, scratch: &mut String) {
-    parts.pairs.clear();
-    (parts.remainder, parts.parent) = (&[], &[]);
-    let number_text = |number: u64, scratch: &mut String| {
-        if let Some(digit) = DIGITS.get(number as usize) {
-            return FieldText::Borrowed(digit);
+impl<'a> DecomposedSpan<'a> {
+    /// Splits a message in any encoding, and appends its values to `text`.
+    ///
+    /// # Errors
+    /// Fails if the message is malformed, or has other IDs or times than `span`. Ingestion stores no such span.
+    pub(super) fn load(&mut self, span: &SpanView<'a>, text: &mut String) -> Result<(), WireError> {
+        self.pairs.clear();
+        self.remainder.clear();
+        self.parent = None;
+
+        let fields = self.read_fields(span.span, text)?;
+        self.parent = fields.parent.try_into().ok();
+        let has_same_ids = fields.trace_id == span.trace_id.0 && fields.span_id == span.span_id;
+        if !has_same_ids || (fields.start_ns, fields.end_ns) != (span.start_ns, span.end_ns) {
+            return Err(WireError::Malformed);
         }
-        let start = scratch.len();
-        push_number(number, scratch);
-        FieldText::Formatted(start..scratch.len())
-    };
 
-    // `last_rank` checks the field order, `seen_fields` is a bit set of ranks, and `len` is the re-encoded
-    // length.
-    let mut last_rank = 0;
-    let mut seen_fields = 0u32;
-    let mut len = 0;
-    let mut round_trips = true;
-    let mut fields = ProtoFields(record.span);
-    let encoded = record.span;
-    let mut remainder: Option<Range<usize>> = None;
+        if self.parent.is_none() && !fields.parent.is_empty() {
+            put::bytes(4, fields.parent, &mut self.other_fields);
+        }
+        if !self.other_fields.is_empty() {
+            canonicalize(&SPAN, &self.other_fields, &mut self.remainder)?;
+        }
 
-    loop {
-        let start = encoded.len() - fields.0.len();
-        let Some((field, wire)) = fields.next() else { break };
-        let end = encoded.len() - fields.0.len();
-        let mut borrowed_text = || {
-            let text = std::str::from_utf8(wire.bytes());
-            round_trips &= text.is_ok() && matches!(wire, WireValue::Bytes(_));
-            FieldText::Borrowed(text.unwrap_or_default())
-        };
+        self.push_pairs(&fields, text);
+        Ok(())
+    }
 
-        len += match field {
-            1 | 2 => {
-                let id = wire.bytes();
-                let expected = [&record.trace_id.0[..], &record.span_id];
-                round_trips &= id == expected[field as usize - 1];
-                field_len(id.len())
-            }
-            3 => {
-                parts.pairs.push(((STATE.as_bytes()[0], ""), borrowed_text()));
-                field_len(wire.bytes().len())
-            }
-            4 => {
-                parts.parent = wire.bytes();
-                if parts.parent.is_empty() { 0 } else { field_len(parts.parent.len()) }
-            }
-            5 => {
-                parts.pairs.push(((NAME.as_bytes()[0], ""), borrowed_text()));
-                field_len(wire.bytes().len())
-            }
-            6 => {
-                parts.pairs.push(((KIND.as_bytes()[0], ""), number_text(wire.number(), scratch)));
-                round_trips &= matches!(wire, WireValue::Varint(_));
-                1 + Writer::u64_len(wire.number())
-            }
-            7 | 8 => {
-                let expected = [record.start_ns, record.end_ns][field as usize - 7];
-                round_trips &= wire == WireValue::Fixed64(expected) && expected > 0;
-                9
-            }
-            9 => {
-                round_trips &= matches!(wire, WireValue::Bytes(_));
-                let (pair, value_len) = decompose_attribute(wire.bytes(), scratch);
-                parts.pairs.push(pair);
-                1 + Writer::bytes_len(value_len)
-            }
-            10..=14 => {
-                remainder = Some(remainder.map_or(start, |range| range.start)..end);
-                end - start
-            }
-            15 => {
-                let status = wire.bytes();
-                let message = text(wire.bytes(), 2);
-                // A fixed-width status code would be re-encoded as a varint.
-                let is_code_varint = |(field, wire)| field != 3 || matches!(wire, WireValue::Varint(_));
-                round_trips &= matches!(wire, WireValue::Bytes(_)) && ProtoFields(status).all(is_code_varint);
+    /// Collects the attributes and the fields of the remainder, and returns the other fields.
+    fn read_fields(&mut self, message: &'a [u8], text: &mut String) -> Result<SingleFields<'a>, WireError> {
+        self.attributes.clear();
+        self.other_fields.clear();
 
-                let mut status_len = 0;
-                if !message.is_empty() {
-                    parts.pairs.push(((MESSAGE.as_bytes()[0], ""), FieldText::Borrowed(message)));
-                    status_len += field_len(message.len());
-                    round_trips &= status[0] == 2 << 3 | 2;
+        let mut single = SingleFields::default();
+        let mut fields = ProtoFields(message);
+        while let Some((number, value)) = fields.try_next()? {
+            match (number, value) {
+                (1, _) => single.trace_id = value.try_bytes(number)?,
+                (2, _) => single.span_id = value.try_bytes(number)?,
+                (3, _) => single.state = value.try_str(number)?,
+                (4, _) => single.parent = value.try_bytes(number)?,
+                (5, _) => single.name = value.try_str(number)?,
+                (6, _) => single.kind = value.try_varint(number)?,
+                (7, _) => single.start_ns = value.try_fixed64(number)?,
+                (8, _) => single.end_ns = value.try_fixed64(number)?,
+                (9, _) => self.attributes.push(decompose_attribute(value.try_bytes(number)?, text)?),
+                (15, _) => self.read_status(value.try_bytes(number)?, &mut single)?,
+                (16, WireValue::Fixed32(flags)) => single.flags = flags,
+                _ => put::field(number, value, &mut self.other_fields),
+            }
+        }
+        Ok(single)
+    }
+
+    fn read_status(&mut self, status: &'a [u8], single: &mut SingleFields<'a>) -> Result<(), WireError> {
+        let mut fields = ProtoFields(status);
+        while let Some((number, value)) = fields.try_next()? {
+            match number {
+                2 => single.status_message = value.try_str(number)?,
+                3 => single.status_code = value.try_varint(number)?,
+                // Protobuf merges this second status with the one in the columns.
+                _ => {
+                    let mut unknown = Vec::new();
+                    put::field(number, value, &mut unknown);
+                    put::bytes(15, &unknown, &mut self.other_fields);
                 }
-                let code = number(status, 3);
-                status_len += if code > 0 { 1 + Writer::u64_len(code) } else { 0 };
-                parts.pairs.push(((CODE.as_bytes()[0], ""), number_text(code, scratch)));
-                field_len(status_len)
             }
-            16 => {
-                parts.pairs.push(((FLAGS.as_bytes()[0], ""), number_text(wire.number(), scratch)));
-                round_trips &= matches!(wire, WireValue::Fixed32(_));
-                6
-            }
-            _ => 0,
-        };
-
-        // Attributes may repeat. So may the fields of the remainder, which share rank 10.
-        let rank = if (10..=14).contains(&field) { 10 } else { field };
-        round_trips &= rank > last_rank || (rank == last_rank && matches!(rank, 9 | 10));
-        (last_rank, seen_fields) = (rank, seen_fields | 1 << rank.min(31));
+        }
+        Ok(())
     }
 
-    let required = [(1, true), (2, true), (7, record.start_ns > 0), (8, record.end_ns > 0)];
-    round_trips &=
-        required.iter().all(|(field, is_required)| (seen_fields >> field & 1 == 1) == *is_required);
-    parts.round_trips = round_trips && len == encoded.len();
-    parts.remainder = remainder.map_or(&[], |range| &encoded[range]);
-}
+    fn push_pairs(&mut self, fields: &SingleFields<'a>, text: &mut String) {
+        let name = |name: &str| (name.as_bytes()[0], "");
+        let pairs = &mut self.pairs;
 
-/// Returns an attribute's column name and value, and its re-encoded length.
-fn decompose_attribute<'a>(
-    key_value: &'a [u8],
-    scratch: &mut String,
-) -> ((ColumnName<'a>, FieldText<'a>), usize) {
-    let (key, value) = match parse_short_key_value(key_value) {
-        Some((key, value)) => (std::str::from_utf8(key).unwrap_or_default(), value),
-        None => (text(key_value, 1), bytes(key_value, 2)),
-    };
-
-    let start = scratch.len();
-    let (kind, value_len) = match ProtoFields(value).next() {
-        Some((1, WireValue::Bytes(text))) => match std::str::from_utf8(text) {
-            Ok(text) => {
-                let len = attribute_len(key_value, key, field_len(text.len()));
-                return (((TEXT, key), FieldText::Borrowed(text)), len);
+        for (column, value) in [(STATE, fields.state), (NAME, fields.name)] {
+            if !value.is_empty() {
+                pairs.push((name(column), push_text(value, text)));
             }
-            Err(_) => (OTHER, 0),
-        },
-        Some((2, WireValue::Varint(flag))) if flag <= i64::MAX as u64 => {
-            push_number(flag, scratch);
-            (BOOL, 1 + Writer::u64_len(flag))
         }
-        Some((3, WireValue::Varint(number))) => {
-            push_number(number as i64, scratch);
-            (INT, 1 + Writer::u64_len(number))
+        // A row without any value would be read as a verbatim message.
+        if fields.kind != 0 || fields.name.is_empty() {
+            pairs.push((name(KIND), push_number(fields.kind, text)));
         }
-        Some((4, WireValue::Fixed64(bits))) if f64::from_bits(bits).is_finite() => {
-            // Writing to a `String` cannot fail.
-            let _ = write!(scratch, "{:?}", f64::from_bits(bits));
-            (FLOAT, 9)
-        }
-        _ => (OTHER, 0),
-    };
 
-    let mut len = attribute_len(key_value, key, value_len);
-    if kind == OTHER {
-        len = key_value.len();
-        key_value.iter().for_each(|byte| {
-            let _ = write!(scratch, "{byte:02x}");
-        });
-    }
-    (((kind, key), FieldText::Formatted(start..scratch.len())), len)
-}
+        pairs.append(&mut self.attributes);
 
-/// Returns an attribute's re-encoded length, or 0 if its value precedes its key, so that the round-trip check
-/// fails.
-fn attribute_len(key_value: &[u8], key: &str, value_len: usize) -> usize {
-    let value_len = field_len(value_len);
-    match key.is_empty() {
-        true => value_len,
-        false if key_value[0] == 1 << 3 | 2 => field_len(key.len()) + value_len,
-        false => 0,
+        if !fields.status_message.is_empty() {
+            pairs.push((name(MESSAGE), push_text(fields.status_message, text)));
+        }
+        if fields.status_code != 0 || !fields.status_message.is_empty() {
+            pairs.push((name(CODE), push_number(fields.status_code, text)));
+        }
+        if fields.flags != 0 {
+            pairs.push((name(FLAGS), push_number(fields.flags, text)));
+        }
     }
 }
 
-fn write_tag(field: u64, wire: u64, out: &mut Writer<'_>) {
-    out.u64(field << 3 | wire);
+fn push_text(value: &str, text: &mut String) -> Range<usize> {
+    text.push_str(value);
+    text.len() - value.len()..text.len()
 }
 
-fn write_length_delimited(field: u64, bytes: &[u8], out: &mut Writer<'_>) {
-    write_tag(field, 2, out);
-    out.bytes(bytes);
+fn push_number(number: impl Integer, text: &mut String) -> Range<usize> {
+    push_text(Buffer::new().format(number), text)
+}
+
+/// Returns an attribute's column name, and appends its value to `buffer`.
+#[inline]
+fn decompose_attribute<'a>(key_value: &'a [u8], buffer: &mut String) -> Result<ColumnPair<'a>, WireError> {
+    let start = buffer.len();
+    if let Some((key, value)) = split_attribute(key_value)
+        && let Ok(key) = std::str::from_utf8(key)
+        && let Some(letter) = push_scalar(value, buffer)
+    {
+        return Ok(((letter, key), start..buffer.len()));
+    }
+
+    let mut canonical = Vec::with_capacity(key_value.len());
+    canonicalize(&KEY_VALUE, key_value, &mut canonical)?;
+    let scalar = split_attribute(&canonical).filter(|(key, _)| std::str::from_utf8(key).is_ok());
+
+    let letter = scalar.and_then(|(_, value)| push_scalar(value, buffer)).unwrap_or_else(|| {
+        let digits = canonical.iter().flat_map(|byte| [byte >> 4, byte & 0xf]);
+        buffer.extend(digits.filter_map(|digit| char::from_digit(digit.into(), 16)));
+        OTHER
+    });
+    Ok(((letter, text(key_value, 1)), start..buffer.len()))
+}
+
+/// Returns the key and the encoded value of a `KeyValue`, unless it has other fields or several values.
+#[inline]
+fn split_attribute(key_value: &[u8]) -> Option<(&[u8], &[u8])> {
+    parse_short_key_value(key_value).or_else(|| {
+        let (mut key, mut value) = (&[][..], None);
+        let mut fields = ProtoFields(key_value);
+        while let Some(field) = fields.try_next().ok()? {
+            match field {
+                (1, WireValue::Bytes(bytes)) => key = bytes,
+                (2, WireValue::Bytes(bytes)) if value.is_none() => value = Some(bytes),
+                _ => return None,
+            }
+        }
+        Some((key, value?))
+    })
+}
+
+/// Appends an `AnyValue` to `text` and returns its type letter, if it has only a string, a boolean or a finite number.
+#[inline]
+fn push_scalar(any_value: &[u8], text: &mut String) -> Option<u8> {
+    let mut fields = ProtoFields(any_value);
+    let field = fields.next().filter(|_| fields.is_empty())?;
+
+    Some(match field {
+        (1, WireValue::Bytes(value)) => {
+            text.push_str(std::str::from_utf8(value).ok()?);
+            TEXT
+        }
+        (2, WireValue::Varint(flag)) => {
+            text.push(if flag == 0 { '0' } else { '1' });
+            BOOL
+        }
+        (3, WireValue::Varint(number)) => {
+            push_number(number as i64, text);
+            INT
+        }
+        (4, WireValue::Fixed64(bits)) if f64::from_bits(bits).is_finite() => {
+            write!(text, "{:?}", f64::from_bits(bits)).ok()?;
+            FLOAT
+        }
+        _ => return None,
+    })
 }
 
 /// Encodes a span message from its header, its column names and values, and its remainder. The inverse of
-/// [`decompose`].
+/// [`DecomposedSpan::load`]. A row without values has the entire message as its remainder.
 pub(super) fn encode(
     trace_id: TraceId,
     header: &SpanHeader,
@@ -271,113 +270,82 @@ pub(super) fn encode(
     remainder: &[u8],
 ) -> Vec<u8> {
     if pairs.is_empty() && !remainder.is_empty() {
-        return remainder.to_vec();
+        return canonical_bytes(&SPAN, remainder).into_owned();
     }
 
     let text_bytes: usize =
         pairs.iter().map(|(name, text)| name.len() + text.len() + PAIR_OVERHEAD_BYTES).sum();
     let mut message = Vec::with_capacity(HEADER_BYTES + text_bytes + remainder.len());
-    let out = &mut Writer::new(&mut message);
-    write_length_delimited(1, &trace_id.0, out);
-    write_length_delimited(2, &header.id, out);
+    let out = &mut message;
 
-    let pairs = pairs.iter().map(|(name, text)| ((name.as_bytes()[0], &name[1..]), *text));
+    // Blocks of older releases also have the default values that a client wrote.
     let field = |name: &str| {
-        let name = name.as_bytes()[0];
-        pairs.clone().find(|((letter, _), _)| *letter == name).map(|(_, text)| text)
+        let found = pairs.iter().find(|(other, _)| other.as_bytes()[0] == name.as_bytes()[0]);
+        found.map(|(_, text)| *text).filter(|text| !text.is_empty())
     };
-    let number = |name: &str| field(name).and_then(|text| text.parse::<u64>().ok());
+    let number = |name: &str| field(name)?.parse::<u64>().ok().filter(|number| *number != 0);
 
-    if let Some(state) = field(STATE) {
-        write_length_delimited(3, state.as_bytes(), out);
-    }
-    if let Some(parent) = &header.parent {
-        write_length_delimited(4, parent, out);
-    }
-    if let Some(name) = field(NAME) {
-        write_length_delimited(5, name.as_bytes(), out);
-    }
-    if let Some(kind) = number(KIND) {
-        write_tag(6, 0, out);
-        out.u64(kind);
-    }
+    put::bytes(1, &trace_id.0, out);
+    put::bytes(2, &header.id, out);
+    field(STATE).inspect(|state| put::bytes(3, state.as_bytes(), out));
+    header.parent.inspect(|parent| put::bytes(4, parent, out));
+    field(NAME).inspect(|name| put::bytes(5, name.as_bytes(), out));
+    number(KIND).inspect(|kind| put::varint(6, *kind, out));
     for (field, time) in [(7, header.start_ns), (8, header.end_ns)] {
         if time > 0 {
-            write_tag(field, 1, out);
-            out.raw(&time.to_le_bytes());
+            put::fixed64(field, time, out);
         }
     }
 
-    for ((kind, name), text) in pairs.clone().filter(|((letter, _), _)| letter.is_ascii_lowercase()) {
-        write_tag(9, 2, out);
-        write_attribute(kind, name, text, out);
+    let mut has_encoded_fields = !remainder.is_empty();
+    for (name, text) in pairs.iter().filter(|(name, _)| name.as_bytes()[0].is_ascii_lowercase()) {
+        let letter = name.as_bytes()[0];
+        has_encoded_fields |= letter == OTHER;
+        write_attribute((letter, &name[1..]), text, out);
     }
-    out.raw(remainder);
+    out.extend_from_slice(remainder);
 
-    if let Some(code) = number(CODE) {
-        let mut status = Vec::new();
-        let inner = &mut Writer::new(&mut status);
-        if let Some(message) = field(MESSAGE) {
-            write_length_delimited(2, message.as_bytes(), inner);
-        }
-        if code > 0 {
-            write_tag(3, 0, inner);
-            inner.u64(code);
-        }
-        write_length_delimited(15, &status, out);
+    let mut status = Vec::new();
+    field(MESSAGE).inspect(|message| put::bytes(2, message.as_bytes(), &mut status));
+    number(CODE).inspect(|code| put::varint(3, *code, &mut status));
+    if !status.is_empty() {
+        put::bytes(15, &status, out);
     }
-    if let Some(flags) = number(FLAGS) {
-        write_tag(16, 5, out);
-        out.raw(&(flags as u32).to_le_bytes());
+    number(FLAGS).inspect(|flags| put::fixed32(16, *flags as u32, out));
+
+    // The remainder can have fields that belong elsewhere, and older releases kept the client's encoding.
+    if has_encoded_fields && let Cow::Owned(canonical) = canonical_bytes(&SPAN, &message) {
+        return canonical;
     }
     message
 }
 
-/// Writes a length-prefixed `KeyValue`.
-fn write_attribute(kind: u8, name: &str, text: &str, out: &mut Writer<'_>) {
-    if kind == OTHER {
-        return out.bytes(&decode_hex(text));
-    }
-
-    // One tag byte and a varint of at most ten bytes.
-    let mut value = [0; 11];
-    let value: &[u8] = match kind {
-        INT | BOOL => {
-            let number = text.parse::<i64>().unwrap_or(0) as u64;
-            value[0] = if kind == INT { 3 << 3 } else { 2 << 3 };
-            let mut remaining = number;
-            let mut index = 1;
-            while remaining >= 0x80 {
-                value[index] = remaining as u8 | 0x80;
-                remaining >>= 7;
-                index += 1;
-            }
-            value[index] = remaining as u8;
-            &value[..=index]
-        }
-        FLOAT => {
-            value[0] = 4 << 3 | 1;
-            value[1..9].copy_from_slice(&text.parse::<f64>().unwrap_or(0.0).to_le_bytes());
-            &value[..9]
-        }
-        _ => &[],
+/// Writes a `KeyValue` as an attribute of a span.
+fn write_attribute((letter, key): ColumnName<'_>, text: &str, out: &mut Vec<u8>) {
+    let (number, value) = match letter {
+        TEXT => (1, WireValue::Bytes(text.as_bytes())),
+        BOOL => (2, WireValue::Varint(u64::from(text != "0"))),
+        INT => (3, WireValue::Varint(text.parse::<i64>().unwrap_or(0) as u64)),
+        FLOAT => (4, WireValue::Fixed64(text.parse::<f64>().unwrap_or(0.0).to_bits())),
+        _ => return put::bytes(9, &decode_hex(text), out),
     };
 
-    let text_len = 1 + Writer::bytes_len(text.len());
-    let value_len = if kind == TEXT { text_len } else { value.len() };
-    let key_len = if name.is_empty() { 0 } else { 1 + Writer::bytes_len(name.len()) };
-    out.u64((key_len + 1 + Writer::bytes_len(value_len)) as u64);
+    // Each tag takes one byte.
+    let value_len = 1 + match value {
+        WireValue::Bytes(text) => Writer::bytes_len(text.len()),
+        WireValue::Varint(number) => Writer::u64_len(number),
+        _ => size_of::<f64>(),
+    };
+    let key_len = if key.is_empty() { 0 } else { 1 + Writer::bytes_len(key.len()) };
 
-    if !name.is_empty() {
-        write_length_delimited(1, name.as_bytes(), out);
+    put::tag(9, 2, out);
+    put::raw_varint((key_len + 1 + Writer::bytes_len(value_len)) as u64, out);
+    if !key.is_empty() {
+        put::bytes(1, key.as_bytes(), out);
     }
-    write_tag(2, 2, out);
-    if kind == TEXT {
-        out.u64(value_len as u64);
-        write_length_delimited(1, text.as_bytes(), out);
-    } else {
-        out.bytes(value);
-    }
+    put::tag(2, 2, out);
+    put::raw_varint(value_len as u64, out);
+    put::field(number, value, out);
 }
 
 /// Decodes a hex string without validating it.

@@ -1,89 +1,45 @@
-//! Decodes selected rows of a span block into complete spans or individual columns.
+//! Selects the rows of a span block, and decodes their headers or complete spans.
 
-use std::cell::OnceCell;
+use std::any::Any;
+use std::cell::{OnceCell, RefCell};
 use std::ops::Range;
 use std::sync::Arc;
 
-use tricord_model::codec::Reader;
-use tricord_model::logs::frame;
-use tricord_model::{SpanRecord, TraceId};
+use foldhash::HashMap;
+use tricord_model::row_list::{gather, retain_by};
+use tricord_model::{HeadSampling, SpanRecord, TraceId};
 
 use super::super::spans::{StartTimeBounds, bounds};
-use super::column_directory::LazyColumnReader;
-use super::context::{ServiceTag, SpanContext};
-use super::layout::malformed_block;
-use super::{BlockIndex, BlockPredicate, BoundaryFlags, message};
+use super::column_directory::ColumnDirectory;
+use super::remainders::Remainders;
+use super::write::{PARENT_NONE, PARENT_NOT_IN_BLOCK};
+use super::{
+    AttributeScope, BlockIndex, BlockPredicate, BoundaryFlags, ColumnCache, ColumnId, SpanContext, message,
+};
 use crate::Error;
-use crate::columns::metadata::{ColumnValue, DictionaryColumn, MetadataBuffer};
+use crate::block::integers::zigzag_decode;
+use crate::columns::metadata::{ColumnValue, MetadataBuffer, MetadataReader};
 
-/// A column with more distinct values is not kept for reuse.
-const MAX_REUSED_VALUES: usize = 16;
+/// Start times are decoded trace by trace if at most one in this many rows is wanted.
+const SPARSE_ROWS_DIVISOR: usize = 32;
 
-/// The selected rows of a span block, numbered from 0. Columns are decompressed on first use.
+/// A span block and the rows of it that a scan has selected. Everything is decoded on demand.
+///
+/// Rows have their number in the stored block, and all lists of rows are in ascending order. All methods that return a
+/// `Result` fail with [`Error::Corrupt`] if the block is corrupt.
 pub struct SpanBlock<'a> {
-    index: Arc<BlockIndex>,
-    /// The ID and row range of each trace.
-    traces: Vec<(TraceId, Range<usize>)>,
-    /// The sampling weight of each trace. Empty if all weights are 1.
-    weights: Vec<u32>,
-    headers: Vec<SpanHeader>,
-    /// The position of each row in the stored block.
-    stored_rows: Vec<u32>,
-    /// The contexts of the selected rows, unless all rows are selected.
-    contexts: Option<Vec<Arc<SpanContext>>>,
-    /// Bounds of the start times, in nanoseconds.
-    start_range: (u64, u64),
-    remainders: LazyRemainders<'a>,
-    columns: LazyColumnReader<'a>,
-    /// The column that was read last, if it has few values. Queries often use a column twice,
-    /// and locating its values costs more than copying them.
-    last_column: Option<(usize, DictionaryColumn)>,
-}
-
-/// The span fields that are not in columns. Decompressed on first use, because most queries do not need them.
-struct LazyRemainders<'a> {
-    /// The block from the start of the frame.
-    encoded: &'a [u8],
-    rows: usize,
-    decoded: OnceCell<Remainders>,
-}
-
-/// The concatenated remainders of all rows, and the end offset of each.
-struct Remainders {
-    bytes: Vec<u8>,
-    ends: Vec<u32>,
-}
-
-impl LazyRemainders<'_> {
-    fn get(&self, row: usize) -> Result<&[u8], Error> {
-        let remainders = match self.decoded.get() {
-            Some(remainders) => remainders,
-            None => {
-                let decoded = self.decode()?;
-                self.decoded.get_or_init(|| decoded)
-            }
-        };
-        let start = row.checked_sub(1).map_or(0, |previous| remainders.ends[previous]);
-        Ok(&remainders.bytes[start as usize..remainders.ends[row] as usize])
-    }
-
-    fn decode(&self) -> Result<Remainders, Error> {
-        let content = frame::read(&mut Reader::new(self.encoded))?;
-        let input = &mut Reader::new(&content);
-        let mut lens = Reader::new(input.bytes()?);
-        let bytes = input.rest().to_vec();
-        let mut end = 0u32;
-        let mut ends = Vec::with_capacity(self.rows);
-        while !lens.is_empty() {
-            end = end.checked_add(lens.u32()?).ok_or_else(malformed_block)?;
-            ends.push(end);
-        }
-        if ends.len() == self.rows && end as usize == bytes.len() {
-            Ok(Remainders { bytes, ends })
-        } else {
-            Err(malformed_block())
-        }
-    }
+    pub(super) bytes: &'a [u8],
+    pub(super) index: Arc<BlockIndex>,
+    pub(super) directory: Arc<ColumnDirectory>,
+    pub(super) cache: Option<ColumnCache<'a>>,
+    rows: Vec<u32>,
+    bounds: StartTimeBounds,
+    /// The columns that this query has used, by the hash of their name. The cache may not have kept them.
+    pub(super) loaded: RefCell<HashMap<u128, Arc<dyn Any + Send + Sync>>>,
+    start_times: OnceCell<Arc<Vec<u64>>>,
+    remainders: OnceCell<Remainders>,
+    /// The reader of complete spans, which keeps the columns that it has decompressed.
+    span_reader: Option<MetadataReader<'a>>,
 }
 
 /// The IDs, times and context of a span in a block.
@@ -101,37 +57,59 @@ pub struct SpanHeader {
     pub context: u32,
 }
 
+/// The rows that one trace has in a list of rows.
+#[derive(Clone, Debug)]
+pub struct TraceRun {
+    /// The ID of the trace.
+    pub id: TraceId,
+    /// The position of the trace in its block.
+    pub position: u32,
+    /// The number of traces that it represents after tail sampling, including itself.
+    pub weight: u32,
+    /// The indexes of its rows in the list.
+    pub indexes: Range<usize>,
+}
+
 impl<'a> SpanBlock<'a> {
-    /// Opens all rows of a block on disk.
+    /// Selects all rows of a block on disk.
     pub(crate) fn read(block: &'a [u8]) -> Result<Self, Error> {
         Self::open(block, &Arc::new(BlockIndex::build(block, None)?))
     }
 
-    /// Opens all rows of an indexed block.
+    /// Selects all rows of an indexed block.
     pub(crate) fn open(block: &'a [u8], index: &Arc<BlockIndex>) -> Result<Self, Error> {
         Self::open_traces(block, index, &index.find_traces(None, 0))
     }
 
-    /// Opens the traces at ascending positions.
+    /// Selects the traces at ascending positions.
     pub(crate) fn open_traces(
         block: &'a [u8],
         index: &Arc<BlockIndex>,
         traces: &[u32],
     ) -> Result<Self, Error> {
-        Self::open_rows(block, index, traces, None, 0)
+        Ok(Self {
+            bytes: block,
+            index: Arc::clone(index),
+            directory: index.column_directory(block)?,
+            cache: None,
+            rows: index.layout.rows_of_traces(traces),
+            bounds: bounds(block)?,
+            loaded: RefCell::default(),
+            start_times: OnceCell::new(),
+            remainders: OnceCell::new(),
+            span_reader: None,
+        })
     }
 
-    /// Opens the rows that a scan from `start_ns` needs, except those that start before `horizon_ns`. Returns
-    /// `None` if there are none.
+    /// Selects the rows that a scan from `start_ns` needs. Returns `None` if there are none.
     pub(crate) fn open_matching(
         block: &'a [u8],
         index: &Arc<BlockIndex>,
         predicate: &BlockPredicate,
         start_ns: u64,
-        horizon_ns: u64,
+        cache: Option<ColumnCache<'a>>,
     ) -> Result<Option<Self>, Error> {
-        let min_start_ns = start_ns.max(horizon_ns).max(predicate.min_start_ns());
-        let mut traces = index.find_traces(predicate.service, min_start_ns);
+        let mut traces = index.find_traces(predicate.service, start_ns.max(predicate.min_start_ns()));
         if let Some(wanted) = predicate.trace_ids() {
             let ids = index.trace_ids(block);
             traces.retain(|trace| wanted.contains(&TraceId(ids[*trace as usize])));
@@ -144,254 +122,296 @@ impl<'a> SpanBlock<'a> {
             return Ok(None);
         }
 
-        let selected = Self::open_rows(block, index, &traces, predicate.only_service(), horizon_ns)?;
-        Ok((selected.rows() > 0).then_some(selected))
-    }
-
-    /// Opens the traces at ascending positions, without the spans that cannot belong to `only_service` or that
-    /// start before `horizon_ns`.
-    fn open_rows(
-        block: &'a [u8],
-        index: &Arc<BlockIndex>,
-        positions: &[u32],
-        only_service: Option<ServiceTag>,
-        horizon_ns: u64,
-    ) -> Result<Self, Error> {
-        let row_count = positions.iter().map(|trace| index.layout.trace_rows(*trace).len()).sum();
-        let mut headers = Vec::with_capacity(row_count);
-        for run in positions.chunk_by(|trace, next| trace + 1 == *next) {
-            index.decode_headers(block, run, &mut headers);
+        let mut selected = Self { cache, ..Self::open_traces(block, index, &traces)? };
+        if let Some(service) = predicate.only_service() {
+            let contexts = selected.context_indexes(&selected.rows);
+            retain_by(&mut selected.rows, &contexts, |context| {
+                index.context_services[context as usize].may_be(service)
+            });
         }
+        Ok(Some(selected))
+    }
 
-        let StartTimeBounds { min_ns, max_ns } = bounds(block)?;
-        let selects_all = only_service.is_none() && min_ns >= horizon_ns;
-        let is_selected = |header: &SpanHeader| {
-            let service = index.context_services[header.context as usize];
-            header.start_ns >= horizon_ns && only_service.is_none_or(|wanted| service.may_be(wanted))
-        };
+    /// Returns the selected rows.
+    #[must_use]
+    pub fn rows(&self) -> &[u32] {
+        &self.rows
+    }
 
-        let ids = index.trace_ids(block);
-        let mut traces = Vec::with_capacity(positions.len());
-        let mut weights = Vec::new();
-        let mut stored_rows = Vec::with_capacity(headers.len());
-        let mut decoded_rows = 0..headers.len();
-        for position in positions {
-            let first_row = stored_rows.len();
-            let rows = index.layout.trace_rows(*position).map(|row| row as u32);
-            if selects_all {
-                stored_rows.extend(rows);
-            } else {
-                for (stored_row, row) in rows.zip(&mut decoded_rows) {
-                    if is_selected(&headers[row]) {
-                        headers[stored_rows.len()] = headers[row];
-                        stored_rows.push(stored_row);
-                    }
-                }
-            }
+    /// Replaces the selected rows with a subset of them.
+    pub(crate) fn select(&mut self, rows: Vec<u32>) {
+        self.rows = rows;
+    }
 
-            if stored_rows.len() > first_row {
-                traces.push((TraceId(ids[*position as usize]), first_row..stored_rows.len()));
-                weights.extend(index.has_weights.then(|| index.weight(*position)));
-            }
+    /// Returns the selected rows that start in an inclusive range.
+    pub fn rows_in_range(&self, (start_ns, end_ns): (u64, u64)) -> Result<Vec<u32>, Error> {
+        let mut rows = self.rows.clone();
+        if self.bounds.min_ns < start_ns || self.bounds.max_ns > end_ns {
+            let start_times = self.start_times(&rows)?;
+            retain_by(&mut rows, &start_times, |time_ns| (start_ns..=end_ns).contains(&time_ns));
         }
-        headers.truncate(stored_rows.len());
-
-        let contexts =
-            (headers.len() < index.span_count()).then(|| renumber_contexts(&mut headers, &index.contexts));
-        Ok(Self {
-            index: Arc::clone(index),
-            traces,
-            weights,
-            headers,
-            stored_rows,
-            contexts,
-            start_range: (min_ns, max_ns),
-            remainders: LazyRemainders {
-                encoded: &block[index.remainders_offset..],
-                rows: index.span_count(),
-                decoded: OnceCell::new(),
-            },
-            columns: LazyColumnReader::new(block, index.column_directory(block)?),
-            last_column: None,
-        })
+        Ok(rows)
     }
 
-    /// Appends the spans in `rows` to `out`. Reading ranges in ascending order is much cheaper than seeking
-    /// backward.
-    ///
-    /// # Errors
-    /// [`Error::Corrupt`] if the block is corrupt.
-    pub fn decode_spans(&mut self, rows: Range<usize>, out: &mut Vec<SpanRecord>) -> Result<(), Error> {
-        self.decode_partial_spans(rows, &|_| true, out)
+    /// Returns the number of stored rows, whether they are selected or not.
+    #[must_use]
+    pub fn stored_row_count(&self) -> usize {
+        self.index.span_count()
     }
 
-    /// Like [`SpanBlock::decode_spans`], but does not decompress the columns whose names `is_wanted` rejects. Only
-    /// the wanted columns and the remainder are certain to be in each span's message.
-    ///
-    /// # Errors
-    /// [`Error::Corrupt`] if the block is corrupt.
-    pub fn decode_partial_spans(
-        &mut self,
-        rows: Range<usize>,
-        is_wanted: &dyn Fn(&str) -> bool,
-        out: &mut Vec<SpanRecord>,
-    ) -> Result<(), Error> {
-        let contexts = self.contexts.as_deref().unwrap_or(&self.index.contexts);
-        let columns = self.columns.open();
-        let names = columns.select_names(is_wanted);
-        let mut values = MetadataBuffer::default();
-        let mut trace = self.traces.partition_point(|(_, trace_rows)| trace_rows.end <= rows.start);
+    /// Divides `rows` by trace.
+    #[must_use]
+    pub fn traces(&self, rows: &[u32]) -> Vec<TraceRun> {
+        let ids = self.index.trace_ids(self.bytes);
+        let runs = self.index.layout.split_by_trace(rows).map(|(position, indexes)| TraceRun {
+            id: TraceId(ids[position as usize]),
+            position,
+            weight: self.index.weight(position),
+            indexes,
+        });
 
-        let mut row = rows.start;
-        for run in self.stored_rows[rows].chunk_by(|row, next| row + 1 == *next) {
-            let stored_rows = run[0] as usize..run[0] as usize + run.len();
-            columns.seek(stored_rows.clone());
+        let mut traces = Vec::with_capacity(ids.len().min(rows.len()));
+        traces.extend(runs);
+        traces
+    }
 
-            for stored_row in stored_rows {
-                while self.traces[trace].1.end <= row {
-                    trace += 1;
-                }
-
-                columns.load(stored_row, &names, &mut values)?;
-                let remainder = self.remainders.get(stored_row)?;
-                let trace_id = self.traces[trace].0;
-                let header = &self.headers[row];
-
-                let message = message::encode(trace_id, header, &columns.pairs(&values)?, remainder);
-                out.push(contexts[header.context as usize].record(trace_id, header, message));
-                row += 1;
-            }
+    /// Returns the selected rows of the traces at ascending positions.
+    #[must_use]
+    pub fn trace_rows(&self, positions: &[u32]) -> Vec<u32> {
+        let mut rows = Vec::new();
+        let mut rest = self.rows.as_slice();
+        for run in self.index.layout.trace_runs(positions) {
+            rest = &rest[rest.partition_point(|row| (*row as usize) < run.start)..];
+            rows.extend_from_slice(&rest[..rest.partition_point(|row| (*row as usize) < run.end)]);
         }
-        Ok(())
-    }
-
-    /// Returns all selected spans.
-    pub(crate) fn into_spans(mut self) -> Result<Vec<SpanRecord>, Error> {
-        let mut spans = Vec::with_capacity(self.rows());
-        self.decode_spans(0..self.rows(), &mut spans)?;
-        Ok(spans)
-    }
-
-    /// Appends all values of the selected rows, and returns the end of each row in `values`.
-    pub(super) fn append_values(
-        &mut self,
-        name_ids: &[u32],
-        values: &mut Vec<ColumnValue>,
-        text: &mut String,
-    ) -> Result<Vec<usize>, Error> {
-        self.columns.open().append_rows(&self.stored_rows, name_ids, values, text)
-    }
-
-    /// Returns the names of all columns of the stored block.
-    pub(super) fn all_column_names(&self) -> &[String] {
-        self.columns.directory.layout.names()
-    }
-
-    /// Returns the number of spans.
-    #[must_use]
-    pub fn rows(&self) -> usize {
-        self.headers.len()
-    }
-
-    /// Returns the ID and row range of each trace.
-    #[must_use]
-    pub fn traces(&self) -> &[(TraceId, Range<usize>)] {
-        &self.traces
-    }
-
-    /// Returns the sampling weight of each trace: the number of traces that it represents, including itself.
-    /// Returns `None` if all weights are 1.
-    #[must_use]
-    pub fn weights(&self) -> Option<&[u32]> {
-        (!self.weights.is_empty()).then_some(&self.weights)
+        rows
     }
 
     pub(super) fn boundary(&self) -> BoundaryFlags {
         self.index.boundary
     }
 
-    /// Returns the header of each span, in row order.
+    /// Returns whether any trace has a tail sampling weight.
     #[must_use]
-    pub fn headers(&self) -> &[SpanHeader] {
-        &self.headers
+    pub fn has_trace_weights(&self) -> bool {
+        self.index.has_weights
     }
 
-    /// Returns the distinct resources and scopes of the spans.
-    #[must_use]
-    pub fn contexts(&self) -> &[Arc<SpanContext>] {
-        self.contexts.as_deref().unwrap_or(&self.index.contexts)
-    }
-
-    /// Returns the values of a column. `name` is a field name from [`column`](super::column), or a type
-    /// prefix followed by an attribute key.
-    ///
-    /// # Errors
-    /// [`Error::Corrupt`] if the column is corrupt.
-    pub fn column(&mut self, name: &str) -> Result<Option<DictionaryColumn>, Error> {
-        let Some(name_index) = self.columns.directory.name_index(name) else { return Ok(None) };
-        if let Some((_, column)) = self.last_column.as_ref().filter(|(index, _)| *index == name_index) {
-            return Ok(Some(column.clone()));
+    /// Returns the number of spans that each of `rows` represents after head sampling, or `None` if that is always 1.
+    pub fn head_weights(&self, rows: &[u32]) -> Result<Option<Vec<u64>>, Error> {
+        let states = self.column(ColumnId::TraceState)?;
+        if states.value_count() == 1 {
+            return Ok(None);
         }
 
-        let column = self.columns.column(&self.index, name_index, &self.stored_rows)?;
-        if column.values.len() <= MAX_REUSED_VALUES {
-            self.last_column = Some((name_index, column.clone()));
+        let sampling = states.map_rows(rows, |state| HeadSampling::from_trace_state(state.text()));
+        if sampling.iter().all(|sampling| sampling.keeps_all()) {
+            return Ok(None);
         }
-        Ok(Some(column))
+
+        let mut weights = Vec::with_capacity(rows.len());
+        for trace in self.traces(rows) {
+            weights.extend(sampling[trace.indexes].iter().map(|sampling| sampling.weight(&trace.id)));
+        }
+        Ok(Some(weights))
     }
 
-    /// Returns the encoded fields of a span that are not in its header or columns: events, links and dropped
-    /// counts. For a span that is stored verbatim, returns the entire message.
-    ///
-    /// # Errors
-    /// [`Error::Corrupt`] if the block is corrupt.
-    pub fn remainder(&self, row: usize) -> Result<&[u8], Error> {
-        self.remainders.get(self.stored_rows[row] as usize)
-    }
-
-    /// Returns a lower and an upper bound of the start times, in nanoseconds.
-    #[must_use]
-    pub fn start_range(&self) -> (u64, u64) {
-        self.start_range
-    }
-
-    /// Returns the names of the columns that have a value in any of `rows`.
-    #[must_use]
-    pub fn column_names(&self, rows: impl Iterator<Item = usize>) -> Vec<&str> {
-        self.columns.directory.layout.names_in_rows(rows.map(|row| self.stored_rows[row] as usize))
-    }
-
-    /// Returns the rows whose messages are stored verbatim. These rows have no column values.
-    ///
-    /// # Errors
-    /// [`Error::Corrupt`] if the block is corrupt.
-    pub fn verbatim_rows(&self) -> Result<Vec<usize>, Error> {
-        let mut rows = Vec::new();
-        if self.columns.directory.may_have_empty_row {
-            for row in (0..self.headers.len())
-                .filter(|row| self.columns.directory.layout.is_row_empty(self.stored_rows[*row] as usize))
-            {
-                if !self.remainder(row)?.is_empty() {
-                    rows.push(row);
+    /// Returns the number of spans that each of `rows` represents after head and tail sampling.
+    pub fn weights(&self, rows: &[u32]) -> Result<Vec<u64>, Error> {
+        let mut weights = self.head_weights(rows)?.unwrap_or_else(|| vec![1; rows.len()]);
+        if self.has_trace_weights() {
+            for trace in self.traces(rows) {
+                for weight in &mut weights[trace.indexes] {
+                    *weight = weight.saturating_mul(trace.weight.into());
                 }
             }
         }
-        Ok(rows)
+        Ok(weights)
     }
-}
 
-/// Returns the contexts that `headers` use, and makes the headers refer to that list.
-pub(super) fn renumber_contexts(
-    headers: &mut [SpanHeader],
-    all: &[Arc<SpanContext>],
-) -> Vec<Arc<SpanContext>> {
-    let mut numbers = vec![None; all.len()];
-    let mut used = Vec::new();
-    for header in headers {
-        header.context = *numbers[header.context as usize].get_or_insert_with(|| {
-            used.push(Arc::clone(&all[header.context as usize]));
-            used.len() as u32 - 1
-        });
+    /// Returns the header of each of `rows`.
+    #[must_use]
+    pub fn headers(&self, rows: &[u32]) -> Vec<SpanHeader> {
+        let layout = &self.index.layout;
+        let positions = Vec::from_iter(layout.split_by_trace(rows).map(|(position, _)| position));
+        let mut headers = Vec::with_capacity(rows.len());
+
+        for run in positions.chunk_by(|trace, next| trace + 1 == *next) {
+            let first_index = headers.len();
+            let first_row = layout.trace_rows(run[0]).start;
+            self.index.decode_headers(self.bytes, run, &mut headers);
+
+            // A header depends on that of its parent, so entire traces were decoded.
+            let end_row = first_row + headers.len() - first_index;
+            let wanted = &rows[first_index..rows.partition_point(|row| (*row as usize) < end_row)];
+            if wanted.len() < end_row - first_row {
+                for (index, row) in (first_index..).zip(wanted) {
+                    headers[index] = headers[first_index + *row as usize - first_row];
+                }
+                headers.truncate(first_index + wanted.len());
+            }
+        }
+        headers
     }
-    used
+
+    /// Returns the start time of each of `rows`, in nanoseconds.
+    pub fn start_times(&self, rows: &[u32]) -> Result<Vec<u64>, Error> {
+        if let Some(times) = self.start_times.get() {
+            return Ok(gather(times, rows));
+        }
+        if rows.len() * SPARSE_ROWS_DIVISOR <= self.stored_row_count() {
+            return Ok(self.headers(rows).iter().map(|header| header.start_ns).collect());
+        }
+
+        let decode = || self.index.layout.start_times(self.header_frame());
+        let times = self.cached(AttributeScope::Span, ("start", ""), decode)?;
+        Ok(gather(self.start_times.get_or_init(|| times), rows))
+    }
+
+    /// Returns the duration of each of `rows` in nanoseconds, with 0 for a span that ends before it starts.
+    pub fn durations(&self, rows: &[u32]) -> Result<Vec<u64>, Error> {
+        let layout = &self.index.layout;
+        let mut durations = layout.durations.gather(self.header_frame(), rows);
+        let has_negative = durations.iter().fold(0u64, |bits, zigzag| bits | *zigzag) & 1 == 1;
+        for duration in &mut durations {
+            *duration = (zigzag_decode(*duration) as u64).wrapping_mul(layout.unit);
+        }
+
+        // The stored differences wrap around, so only the end time shows whether one is really negative.
+        if has_negative {
+            for (duration, start_ns) in durations.iter_mut().zip(self.start_times(rows)?) {
+                *duration = start_ns.wrapping_add(*duration).saturating_sub(start_ns);
+            }
+        }
+        Ok(durations)
+    }
+
+    /// Returns the span ID of each of `rows`.
+    #[must_use]
+    pub fn span_ids(&self, rows: &[u32]) -> Vec<[u8; 8]> {
+        gather(self.index.span_and_parent_ids(self.bytes), rows)
+    }
+
+    /// Returns the parent ID of each of `rows`, which is all zeros for a root span.
+    #[must_use]
+    pub fn parent_ids(&self, rows: &[u32]) -> Vec<[u8; 8]> {
+        let ids = self.index.span_and_parent_ids(self.bytes);
+        let parents = self.index.layout.parents;
+
+        // The IDs of the parents that are not in the block follow the span IDs, in the order of these rows.
+        let orphan_rows = OnceCell::new();
+        let find_orphan_rows = || {
+            let codes = (0..).zip(parents.to_vec(self.header_frame()));
+            Vec::<u32>::from_iter(codes.filter(|(_, code)| *code == PARENT_NOT_IN_BLOCK).map(|(row, _)| row))
+        };
+
+        let parent_id = |(row, code): (&u32, u64)| match code {
+            PARENT_NONE => [0; 8],
+            PARENT_NOT_IN_BLOCK => {
+                let rank = orphan_rows.get_or_init(find_orphan_rows).partition_point(|other| other < row);
+                ids[self.stored_row_count() + rank]
+            }
+            distance => ids[*row as usize + 1 - distance as usize],
+        };
+        rows.iter().zip(parents.gather(self.header_frame(), rows)).map(parent_id).collect()
+    }
+
+    /// Returns the resources and scopes of all stored rows.
+    #[must_use]
+    pub fn contexts(&self) -> &[Arc<SpanContext>] {
+        &self.index.contexts
+    }
+
+    /// Returns the index into [`SpanBlock::contexts`] of each of `rows`.
+    #[must_use]
+    pub fn context_indexes(&self, rows: &[u32]) -> Vec<u32> {
+        self.index
+            .layout
+            .contexts
+            .gather(self.header_frame(), rows)
+            .iter()
+            .map(|index| *index as u32)
+            .collect()
+    }
+
+    fn header_frame(&self) -> &[u8] {
+        self.index.header_frame(self.bytes)
+    }
+
+    /// Returns the encoded fields of a span that include its events and links.
+    pub fn remainder(&self, row: u32) -> Result<&[u8], Error> {
+        Ok(self.remainders()?.get(row))
+    }
+
+    pub(super) fn remainders(&self) -> Result<&Remainders, Error> {
+        if let Some(remainders) = self.remainders.get() {
+            return Ok(remainders);
+        }
+
+        let remainders =
+            Remainders::read(&self.bytes[self.index.remainders_offset..], self.stored_row_count())?;
+        Ok(self.remainders.get_or_init(|| remainders))
+    }
+
+    /// Returns the complete spans in `rows`. Reading rows in ascending order is much cheaper than seeking backward.
+    pub fn spans(&mut self, rows: &[u32]) -> Result<Vec<SpanRecord>, Error> {
+        self.partial_spans(rows, &|_| true)
+    }
+
+    /// Like [`SpanBlock::spans`], but may omit the attributes whose keys `is_wanted` rejects.
+    pub fn partial_spans(
+        &mut self,
+        rows: &[u32],
+        is_wanted: &dyn Fn(&str) -> bool,
+    ) -> Result<Vec<SpanRecord>, Error> {
+        let mut spans = Vec::with_capacity(rows.len());
+        if rows.is_empty() {
+            return Ok(spans);
+        }
+
+        let mut columns = self.span_reader.take().unwrap_or_else(|| self.open_columns());
+        let names =
+            columns.select_names(|name| name.as_bytes()[0].is_ascii_uppercase() || is_wanted(&name[1..]));
+        let mut values = MetadataBuffer::default();
+
+        let trace_ids = self.traces(rows).into_iter().flat_map(|trace| trace.indexes.map(move |_| trace.id));
+        let mut headers = trace_ids.zip(self.headers(rows));
+        for run in rows.chunk_by(|row, next| row + 1 == *next) {
+            columns.seek(run[0] as usize..run[0] as usize + run.len());
+
+            for (row, (trace_id, header)) in run.iter().zip(&mut headers) {
+                columns.load(*row as usize, &names, &mut values)?;
+                let mut pairs = columns.pairs(&values)?;
+                if pairs.is_empty() && !self.directory.is_verbatim(*row) {
+                    pairs.push((message::column::KIND, "0"));
+                }
+
+                let message = message::encode(trace_id, &header, &pairs, self.remainder(*row)?);
+                spans.push(self.contexts()[header.context as usize].record(trace_id, &header, message));
+            }
+        }
+
+        self.span_reader = Some(columns);
+        Ok(spans)
+    }
+
+    /// Returns the spans in all selected rows.
+    pub(crate) fn into_spans(mut self) -> Result<Vec<SpanRecord>, Error> {
+        let rows = std::mem::take(&mut self.rows);
+        self.spans(&rows)
+    }
+
+    /// Appends all values of the selected rows, and returns the end of each row in `values`.
+    pub(super) fn append_values(
+        &self,
+        name_ids: &[u32],
+        values: &mut Vec<ColumnValue>,
+        text: &mut String,
+    ) -> Result<Vec<usize>, Error> {
+        self.open_columns().append_rows(&self.rows, name_ids, values, text)
+    }
+
+    fn open_columns(&self) -> MetadataReader<'a> {
+        self.directory.layout.clone().into_reader(self.directory.encoded(self.bytes))
+    }
 }

@@ -6,13 +6,11 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use foldhash::HashMap;
-use tricord_model::{SpanRecord, SpanView, TraceId, span_weight};
+use tricord_model::{SlowPath, SpanRecord, SpanView, TraceId, span_weight};
 
 use super::super::rollup::{RollupBuilder, RollupFields};
 use super::super::spans::{SPAN_OVERHEAD_BYTES, compare_spans};
-use super::message::{
-    self, ColumnName, DecomposedSpan, FieldText, HEADER_BYTES, PAIR_OVERHEAD_BYTES, column,
-};
+use super::message::{self, ColumnName, DecomposedSpan, HEADER_BYTES, PAIR_OVERHEAD_BYTES, column};
 use super::write::BlockRows;
 use super::{BoundaryFlags, SpanBlock, SpanContext, SpanHeader};
 use crate::Error;
@@ -54,7 +52,7 @@ impl SpanRow {
         (u128::from_be_bytes(self.trace_id.0), self.header.start_ns, self.header.id)
     }
 
-    pub(crate) fn is_verbatim(&self) -> bool {
+    fn is_verbatim(&self) -> bool {
         self.values.is_empty() && !self.remainder.is_empty()
     }
 
@@ -84,41 +82,28 @@ impl SpanRows {
         let mut parts = DecomposedSpan::default();
 
         for span in spans {
-            message::decompose(&span, &mut parts, &mut self.text);
-            let has_valid_parent = parts.parent.is_empty() || parts.parent.len() == 8;
-            // Readers treat a row with a remainder but no column values as verbatim, so it must be stored that way.
-            if !parts.round_trips
-                || !has_valid_parent
-                || (parts.pairs.is_empty() && !parts.remainder.is_empty())
-            {
-                parts.pairs.clear();
-                parts.remainder = span.span;
-            }
-
-            let first_value = self.values.len();
-            for (name, text) in parts.pairs.drain(..) {
-                let range = match text {
-                    FieldText::Formatted(range) => range,
-                    FieldText::Borrowed(text) => {
-                        self.text.push_str(text);
-                        self.text.len() - text.len()..self.text.len()
-                    }
-                };
-                let name = self.names.intern(name);
-                self.values.push(ColumnValue { name, len: range.len() as u32, start: range.start });
-            }
-
-            // A span whose parent ID is not eight bytes long is stored verbatim, so zeros suffice here.
-            let parent = (!parts.parent.is_empty()).then(|| parts.parent.try_into().unwrap_or_default());
-            let header = SpanHeader {
-                id: span.span_id,
-                parent,
-                start_ns: span.start_ns,
-                end_ns: span.end_ns,
-                context,
-            };
-            self.finish_row(span.trace_id, header, first_value..self.values.len(), parts.remainder);
+            self.add_message(context, &span, &mut parts);
         }
+    }
+
+    fn add_message<'a>(&mut self, context: u32, span: &SpanView<'a>, parts: &mut DecomposedSpan<'a>) {
+        let remainder = match parts.load(span, &mut self.text) {
+            Ok(()) => parts.remainder.as_slice(),
+            Err(_) => {
+                SlowPath::VerbatimSpan.count();
+                span.span
+            }
+        };
+
+        let first_value = self.values.len();
+        for (name, range) in &parts.pairs {
+            let name = self.names.intern(*name);
+            self.values.push(ColumnValue { name, len: range.len() as u32, start: range.start });
+        }
+
+        let SpanView { span_id: id, start_ns, end_ns, .. } = *span;
+        let header = SpanHeader { id, parent: parts.parent, start_ns, end_ns, context };
+        self.finish_row(span.trace_id, header, first_value..self.values.len(), remainder);
     }
 
     /// Adds decoded spans.
@@ -132,21 +117,31 @@ impl SpanRows {
     }
 
     /// Adds the selected rows of a block, without their sampling weights.
-    pub(crate) fn add_block(&mut self, mut block: SpanBlock<'_>) -> Result<(), Error> {
+    pub(crate) fn add_block(&mut self, block: SpanBlock<'_>) -> Result<(), Error> {
+        if block.directory.may_have_verbatim_rows {
+            return self.add_records(&block.into_spans()?);
+        }
+
         let contexts: Vec<u32> = block.contexts().iter().map(|context| self.context_index(context)).collect();
-        let names: Vec<u32> =
-            block.all_column_names().iter().map(|name| self.names.find_or_add(name)).collect();
+        let names = block.directory.layout.names().iter().map(|name| self.names.find_or_add(name));
+        let names = Vec::from_iter(names);
 
         let mut first_value = self.values.len();
         let row_ends = block.append_values(&names, &mut self.values, &mut self.text)?;
+        let rows = block.rows();
+        let headers = block.headers(rows);
 
-        for (trace_id, rows) in block.traces() {
-            for row in rows.clone() {
-                let mut header = block.headers()[row];
-                header.context = contexts[header.context as usize];
-
-                self.finish_row(*trace_id, header, first_value..row_ends[row], block.remainder(row)?);
-                first_value = row_ends[row];
+        for trace in block.traces(rows) {
+            for index in trace.indexes {
+                let header =
+                    SpanHeader { context: contexts[headers[index].context as usize], ..headers[index] };
+                self.finish_row(
+                    trace.id,
+                    header,
+                    first_value..row_ends[index],
+                    block.remainder(rows[index])?,
+                );
+                first_value = row_ends[index];
             }
         }
         Ok(())
@@ -203,7 +198,7 @@ impl SpanRows {
         self.text.get(value.start..value.start + value.len as usize).unwrap_or_default()
     }
 
-    pub(crate) fn remainder(&self, row: &SpanRow) -> &[u8] {
+    pub(super) fn remainder(&self, row: &SpanRow) -> &[u8] {
         &self.remainders[row.remainder.clone()]
     }
 

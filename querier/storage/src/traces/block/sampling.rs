@@ -35,12 +35,11 @@ impl RetainedSpans {
         let (spans, boundary, previous_weights) = match block.is_legacy() {
             true => (block.decode()?, BoundaryFlags::UNKNOWN, HashMap::default()),
             false => {
-                let mut span_block = block.open()?;
-                let mut spans = Vec::new();
-                span_block.decode_spans(0..span_block.rows(), &mut spans)?;
-                let weights = span_block.weights().unwrap_or_default().iter().copied();
-                let trace_ids = span_block.traces().iter().map(|(id, _)| *id);
-                (spans, span_block.boundary(), trace_ids.zip(weights).collect::<HashMap<_, _, RandomState>>())
+                let block = block.open()?;
+                let boundary = block.boundary();
+                let weights = block.traces(block.rows()).into_iter().map(|trace| (trace.id, trace.weight));
+                let weights: HashMap<_, _, RandomState> = weights.collect();
+                (block.into_spans()?, boundary, weights)
             }
         };
 

@@ -1,13 +1,19 @@
 //! Round-trip and corruption tests for span blocks.
 
+use std::borrow::Cow;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use proptest::prelude::*;
 use tricord_model::codec::Writer;
 use tricord_model::{SpanRecord, TraceId};
+use tricord_otlp::canonical_bytes;
+use tricord_otlp::schema::SPAN;
 
-use super::{BlockIndex, BoundaryFlags, SpanBlock, SpanRows, encode};
+use super::write::BlockRows;
+use super::{AttributeScope, BlockIndex, BoundaryFlags, CellValue, ColumnId, SpanBlock, SpanRows, encode};
+
+mod encodings;
 
 /// Encodes length-delimited protobuf fields in the given order.
 fn message(fields: &[(u64, &[u8])]) -> Vec<u8> {
@@ -57,7 +63,7 @@ fn record(
         end_ns,
         resource: Bytes::from(message(&[(1, &string_attribute("service.name", "shop"))])),
         resource_schema_url: "https://example.com/1".to_owned(),
-        scope: Bytes::from(vec![trace % 2; 3]),
+        scope: message(&[(1, &[b'a' + trace % 2])]).into(),
         scope_schema_url: String::new(),
         span: span.into(),
     }
@@ -67,16 +73,37 @@ fn record(
 fn round_trip(spans: &[SpanRecord]) -> Vec<SpanRecord> {
     let block = encode(spans, BoundaryFlags::default()).unwrap().block;
     let mut span_block = SpanBlock::read(&block).unwrap();
-    let mut all = Vec::new();
-    span_block.decode_spans(0..span_block.rows(), &mut all).unwrap();
-    let mut by_trace = Vec::new();
-    for index in 0..span_block.traces().len() {
-        let mut span_block = SpanBlock::read(&block).unwrap();
-        let rows = span_block.traces()[index].1.clone();
-        span_block.decode_spans(rows, &mut by_trace).unwrap();
-    }
+    let rows = span_block.rows().to_vec();
+    let all = span_block.spans(&rows).unwrap();
+
+    let read_trace = |indexes| SpanBlock::read(&block).unwrap().spans(&rows[indexes]).unwrap();
+    let by_trace =
+        Vec::from_iter(span_block.traces(&rows).into_iter().flat_map(|trace| read_trace(trace.indexes)));
     assert_eq!(by_trace, all);
     all
+}
+
+/// Encodes a block in which the spans have no columns, as release 0.3.0 did for the Collector's encoding.
+pub(crate) fn encode_verbatim(spans: &[SpanRecord]) -> Vec<u8> {
+    let mut source = SpanRows::default();
+    for span in spans {
+        source.add_records(&[SpanRecord { end_ns: 0, ..span.clone() }]).unwrap();
+        source.rows.last_mut().unwrap().header.end_ns = span.end_ns;
+    }
+
+    let rows =
+        BlockRows { source: &source, traces: source.traces().collect(), boundary: BoundaryFlags::default() };
+    rows.encode().block
+}
+
+/// Returns the spans as a block must return them.
+pub(crate) fn canonical(mut spans: Vec<SpanRecord>) -> Vec<SpanRecord> {
+    for span in &mut spans {
+        if let Cow::Owned(message) = canonical_bytes(&SPAN, &span.span) {
+            span.span = message.into();
+        }
+    }
+    sorted(spans)
 }
 
 fn sorted(mut spans: Vec<SpanRecord>) -> Vec<SpanRecord> {
@@ -85,7 +112,7 @@ fn sorted(mut spans: Vec<SpanRecord>) -> Vec<SpanRecord> {
 }
 
 #[test]
-fn spans_round_trip_exactly() {
+fn spans_round_trip() {
     const START_NS: u64 = 1_700_000_000_000_000_000;
     let attributes = [
         string_attribute("http.route", "/a"),
@@ -125,7 +152,7 @@ fn spans_round_trip_exactly() {
         record(3, 8, Some(8), START_NS + 1, &[], &[]),
         SpanRecord { span: Bytes::from_static(b"\xff"), ..record(4, 9, None, 0, &[], &[]) },
     ];
-    assert_eq!(sorted(round_trip(&spans)), sorted(spans));
+    assert_eq!(sorted(round_trip(&spans)), canonical(spans));
 }
 
 #[test]
@@ -161,27 +188,17 @@ fn sparse_spans() -> Vec<SpanRecord> {
 }
 
 #[test]
-fn cached_columns_return_only_the_values_of_the_selected_rows() {
+fn sparse_columns_have_the_values_of_their_rows() {
     let block = encode(&sparse_spans(), BoundaryFlags::default()).unwrap().block;
-    let index = Arc::new(BlockIndex::build(&block, None).unwrap());
+    let block = SpanBlock::read(&block).unwrap();
 
-    for first in 0..20u32 {
-        let traces = [first, first + 1, first + 152];
-        let mut selected = SpanBlock::open_traces(&block, &index, &traces).unwrap();
-
-        for cardinality in CARDINALITIES {
-            let column = selected.column(&format!("s{cardinality}")).unwrap().unwrap();
-            let value = |code: &u32| code.checked_sub(1).map(|entry| column.values[entry as usize].clone());
-
-            let found: Vec<_> = column.codes.iter().map(value).collect();
-            assert_eq!(found, traces.map(|trace| sparse_value(cardinality, trace)));
-            assert!(column.values.len() <= traces.len());
-        }
+    for cardinality in CARDINALITIES {
+        let column =
+            block.column(ColumnId::Attribute(AttributeScope::Span, &cardinality.to_string())).unwrap();
+        let expected =
+            Vec::from_iter((0..200).map(|trace| sparse_value(cardinality, trace).unwrap_or_default()));
+        assert_eq!(column.map_rows(block.rows(), CellValue::text), expected);
     }
-
-    let cache = index.column_cache.as_ref().unwrap();
-    let cached = (0..10).filter_map(|name_index| cache.select(name_index, &[0])).count();
-    assert!((2..=3).contains(&cached), "{cached} columns are cached");
 }
 
 #[test]
@@ -250,18 +267,6 @@ fn sample_fields() -> Vec<Vec<u8>> {
     ]
 }
 
-#[test]
-fn splits_canonical_messages_into_columns() {
-    let fields = sample_fields();
-    let canonical = [0, 1, 3, 5, 7, 9, 12, 13, 17, 19, 21, 17, 28, 29, 30, 31, 35, 37];
-    let span: Vec<u8> = canonical.iter().flat_map(|index| fields[*index].clone()).collect();
-    let spans =
-        [SpanRecord { start_ns: 5, end_ns: 9, span: span.into(), ..record(1, 2, Some(3), 5, &[], &[]) }];
-    let block = encode(&spans, BoundaryFlags::default()).unwrap().block;
-    assert!(SpanBlock::read(&block).unwrap().verbatim_rows().unwrap().is_empty());
-    assert_eq!(round_trip(&spans), spans);
-}
-
 proptest! {
     #[test]
     fn fields_round_trip_in_any_encoding_and_order(
@@ -283,7 +288,7 @@ proptest! {
                 SpanRecord { start_ns: 5, end_ns: 9, span: span.into(), ..record(1, 2, None, 5, &[], &[]) }
             })
             .collect();
-        prop_assert_eq!(sorted(round_trip(&spans)), sorted(spans));
+        prop_assert_eq!(sorted(round_trip(&spans)), canonical(spans));
     }
 
     #[test]
@@ -300,7 +305,7 @@ proptest! {
                 span
             })
             .collect();
-        prop_assert_eq!(sorted(round_trip(&spans)), sorted(spans));
+        prop_assert_eq!(sorted(round_trip(&spans)), canonical(spans));
     }
 
     #[test]
@@ -310,8 +315,10 @@ proptest! {
         let mut block = encode(&spans, BoundaryFlags::default()).unwrap().block;
         let index = index.index(block.len());
         block[index] ^= flip;
-        if let Ok(mut span_block) = SpanBlock::read(&block) {
-            let _ = span_block.decode_spans(0..span_block.rows(), &mut Vec::new());
+        if let Ok(block) = SpanBlock::read(&block) {
+            let _ = block.column(ColumnId::Attribute(AttributeScope::Span, "a"));
+            let _ = (block.attribute_names(), block.start_times(block.rows()), block.parent_ids(block.rows()));
+            let _ = block.into_spans();
         }
     }
 }

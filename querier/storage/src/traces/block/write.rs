@@ -29,14 +29,17 @@
 
 use std::sync::Arc;
 
+use foldhash::HashMap;
 use tricord_model::codec::Writer;
 use tricord_model::logs::frame;
 use tricord_model::{SpanRecord, TraceId};
 
+use super::super::spans;
 use super::filter::BloomFilterBuilder;
-use super::read::renumber_contexts;
+use super::layout::may_have_verbatim_rows;
+use super::message::column;
 use super::rows::{SpanRow, SpanRows};
-use super::{BoundaryFlags, SAMPLED_VERSION, SpanContext, SpanHeader, VERSION, ZSTD_LEVEL, column};
+use super::{BoundaryFlags, SAMPLED_VERSION, SpanBlock, SpanContext, SpanHeader, VERSION, ZSTD_LEVEL};
 use crate::Error;
 use crate::block::integers::zigzag_encode;
 use crate::columns::frame_builder::{Compression, FrameBuilder, byte_width};
@@ -106,6 +109,21 @@ pub(crate) fn encode_sampled(
     Ok(rows.write(BlockLocation::Disk, &weights).0)
 }
 
+/// Encodes a block again if an older release stored any of its spans without columns. The traces keep their order.
+pub(crate) fn convert_outdated(block: &[u8]) -> Result<Option<EncodedBlock>, Error> {
+    if spans::is_legacy(block) {
+        return encode(&spans::decode(block)?, BoundaryFlags::UNKNOWN).map(Some);
+    }
+    if !may_have_verbatim_rows(block)? {
+        return Ok(None);
+    }
+
+    let block = SpanBlock::read(block)?;
+    let boundary = block.boundary();
+    let weights = HashMap::from_iter(block.traces(block.rows()).iter().map(|trace| (trace.id, trace.weight)));
+    encode_sampled(&block.into_spans()?, boundary, &|id| weights.get(id).copied().unwrap_or(1)).map(Some)
+}
+
 impl BlockRows<'_> {
     /// Returns the trace IDs, in the order of their positions in the block.
     pub(crate) fn trace_ids(&self) -> impl Iterator<Item = TraceId> {
@@ -167,11 +185,10 @@ impl BlockRows<'_> {
 
         let mut filter = BloomFilterBuilder::default();
         contexts.iter().for_each(|context| filter.add_context(context));
-        if rows.iter().any(|row| row.is_verbatim()) {
-            filter.disable();
-        } else {
-            rows.iter().for_each(|row| filter.add_events_and_links(self.source.remainder(row)));
-        }
+        let remainders = rows.iter().map(|row| self.source.remainder(row));
+        remainders
+            .filter(|remainder| !remainder.is_empty())
+            .for_each(|remainder| filter.add_remainder(remainder));
 
         let remainder_compression = match location {
             BlockLocation::Memory => Compression::Zstd,
@@ -308,6 +325,19 @@ impl BlockRows<'_> {
             }
         });
     }
+}
+
+/// Returns the contexts that `headers` use, and makes the headers refer to that list.
+fn renumber_contexts(headers: &mut [SpanHeader], all: &[Arc<SpanContext>]) -> Vec<Arc<SpanContext>> {
+    let mut numbers = vec![None; all.len()];
+    let mut used = Vec::new();
+    for header in headers {
+        header.context = *numbers[header.context as usize].get_or_insert_with(|| {
+            used.push(Arc::clone(&all[header.context as usize]));
+            used.len() as u32 - 1
+        });
+    }
+    used
 }
 
 /// The position of a span in the tree of its trace. The fields are indexes among the trace's spans, except for

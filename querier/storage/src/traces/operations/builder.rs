@@ -50,9 +50,9 @@ impl OperationIndexBuilder {
             return Ok(spans.len() as u64);
         }
 
-        let mut block = block.open()?;
-        rows::visit_block(&mut block, ALL_TIME, &mut |operation, starts| self.add(operation, starts))?;
-        Ok(block.rows() as u64)
+        let block = block.open()?;
+        rows::visit_block(&block, ALL_TIME, &mut |operation, starts| self.add(operation, starts))?;
+        Ok(block.rows().len() as u64)
     }
 
     /// Adds decomposed spans.

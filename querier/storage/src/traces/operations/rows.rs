@@ -8,8 +8,7 @@ use tricord_model::{SpanRecord, protobuf};
 use super::Operation;
 use super::index::StartSeconds;
 use crate::Error;
-use crate::columns::metadata::DictionaryColumn;
-use crate::traces::block::{SpanBlock, SpanRows, column};
+use crate::traces::block::{ColumnId, SpanBlock, SpanRows};
 use crate::traces::rollup::{RollupFields, service_name};
 
 /// Field numbers of `opentelemetry.proto.trace.v1.Span`.
@@ -35,34 +34,23 @@ pub(crate) fn visit_records(
 
 /// Like [`visit_records`], for the rows of a block.
 pub(crate) fn visit_block(
-    block: &mut SpanBlock<'_>,
-    (start_ns, end_ns): (u64, u64),
+    block: &SpanBlock<'_>,
+    range: (u64, u64),
     visit: OperationVisitor<'_>,
 ) -> Result<(), Error> {
-    let names = block.column(column::NAME)?.unwrap_or_default();
-    let kinds = block.column(column::KIND)?.unwrap_or_default();
-    let verbatim_rows = block.verbatim_rows()?;
+    let rows = block.rows_in_range(range)?;
+    let names = block.column(ColumnId::Name)?;
+    let kinds = block.column(ColumnId::Kind)?.map_rows(&rows, |kind| known_kind(kind.number()));
+    let keys = block.context_indexes(&rows).into_iter().zip(names.codes(&rows)).zip(kinds);
 
     // The groups stay in row order, so that the same blocks always produce the same index.
     let mut groups: Vec<(Operation<&str>, StartSeconds)> = Vec::new();
     let mut group_indexes: HashMap<_, usize, RandomState> = HashMap::default();
-    for (row, header) in block.headers().iter().enumerate() {
-        if !(start_ns..=end_ns).contains(&header.start_ns) {
-            continue;
-        }
-
-        let service = &*block.contexts()[header.context as usize].service;
-        let starts = StartSeconds::from_start(header.start_ns);
-        if verbatim_rows.binary_search(&row).is_ok() {
-            visit(parse_operation(service, block.remainder(row)?), starts);
-            continue;
-        }
-
-        let name_code = names.codes.get(row).copied().unwrap_or(0);
-        let kind_code = kinds.codes.get(row).copied().unwrap_or(0);
-        let index = *group_indexes.entry((header.context, name_code, kind_code)).or_insert_with(|| {
-            let kind = known_kind(column_value(&kinds, kind_code).parse().unwrap_or(0));
-            groups.push((Operation { service, name: column_value(&names, name_code), kind }, starts));
+    for (key @ ((context, name), kind), start_ns) in keys.zip(block.start_times(&rows)?) {
+        let starts = StartSeconds::from_start(start_ns);
+        let index = *group_indexes.entry(key).or_insert_with(|| {
+            let service = &*block.contexts()[context as usize].service;
+            groups.push((Operation { service, name: names.value(name).text(), kind }, starts));
             groups.len() - 1
         });
         groups[index].1.extend(starts);
@@ -79,11 +67,6 @@ pub(super) fn visit_rows(rows: &SpanRows, visit: OperationVisitor<'_>) {
     for row in rows.rows() {
         let service = &*rows.context(row).service;
         let starts = StartSeconds::from_start(row.header.start_ns);
-        if row.is_verbatim() {
-            visit(parse_operation(service, rows.remainder(row)), starts);
-            continue;
-        }
-
         let RollupFields { name, kind, .. } = rows.fields(row);
         let index = *group_indexes.entry((row.header.context, name, kind)).or_insert_with(|| {
             groups.push((Operation { service, name, kind: known_kind(kind) }, starts));
@@ -103,8 +86,4 @@ pub(crate) fn parse_operation<'a>(service: &'a str, span: &'a [u8]) -> Operation
 
 fn known_kind(number: u64) -> u8 {
     if number <= MAX_KIND { number as u8 } else { 0 }
-}
-
-fn column_value(column: &DictionaryColumn, code: u32) -> &str {
-    code.checked_sub(1).map_or("", |index| &column.values[index as usize])
 }

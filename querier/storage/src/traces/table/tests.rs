@@ -109,7 +109,7 @@ fn sorted(mut spans: Vec<SpanRecord>) -> Vec<SpanRecord> {
 
 proptest! {
     #[test]
-    fn returns_any_message_unchanged(
+    fn returns_the_content_of_any_message(
         edits in proptest::collection::vec((0_usize..100, any::<u8>(), 0_u8..4), 1..80),
     ) {
         let resource = Bytes::from_static(b"resource");
@@ -131,10 +131,11 @@ proptest! {
 
         let mut table = build_table(&spans[..spans.len().div_ceil(2)]);
         push(&mut table, &spans);
-        prop_assert_eq!(read_all(&table), sorted(spans.clone()));
+        let expected = sorted(block::tests::canonical(spans));
+        prop_assert_eq!(&read_all(&table), &expected);
 
         table.spans[&TENANT].merge(|sizes| Some(0..sizes.len())).unwrap();
-        prop_assert_eq!(read_all(&table), sorted(spans));
+        prop_assert_eq!(read_all(&table), expected);
     }
 }
 

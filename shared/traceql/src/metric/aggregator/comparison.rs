@@ -1,92 +1,135 @@
 //! Counts the values of all attributes for `compare()`.
 
+use std::collections::BTreeMap;
+
+use foldhash::HashMap;
+
+use super::from_columns::StepCache;
 use super::{BASELINE, SELECTION, SpanAggregator};
 use crate::ast::{Attribute, Intrinsic, Scope};
 use crate::columns::{DictionaryColumn, SpanColumns};
-use crate::rows::RowSet;
-use crate::spans::{SpanSource, TraceTree, service_name};
+use crate::spans::{AttributeValues, SpanSource, TraceTree, service_name};
 use crate::value::Value;
 
 /// A row that `compare()` counts.
 struct ComparedRow {
-    row: usize,
     /// [`BASELINE`] or [`SELECTION`].
     side: i64,
     step: usize,
     weight: u64,
 }
 
+/// For each side, the index of a value's series in the aggregator's states.
+type SideSlots = [Option<u32>; 2];
+type ValueSlots = HashMap<Value<'static>, SideSlots>;
+
+/// The series of a comparison by attribute. Most are values that occur once, so hashing and sorting whole keys would
+/// dominate the query.
+#[derive(Default)]
+pub(super) struct ComparedSlots(BTreeMap<String, ValueSlots>);
+
+impl ComparedSlots {
+    /// Returns the key and the slot of each series.
+    pub(super) fn into_sorted_keys(self) -> impl Iterator<Item = (Vec<Value<'static>>, u32)> {
+        let mut keys = [Vec::new(), Vec::new()];
+        for (label, values) in self.0 {
+            let mut values = Vec::from_iter(values);
+            values.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
+
+            for (value, slots) in values {
+                for (side, slot) in (0..).zip(slots).filter_map(|(side, slot)| Some((side, slot?))) {
+                    let key = vec![Value::Int(side), Value::Text(label.clone().into()), value.clone()];
+                    keys[side as usize].push((key, slot));
+                }
+            }
+        }
+        keys.into_iter().flatten()
+    }
+}
+
 impl SpanAggregator {
-    /// Returns whether the query is a `compare()` whose filter and selection are span-local. If so, it counts
-    /// exactly the spans that pass [`SpanAggregator::required_filter`].
+    /// Returns whether the query's function is `compare()`.
     #[must_use]
-    pub fn is_local_comparison(&self) -> bool {
-        self.is_local_comparison
+    pub fn is_comparison(&self) -> bool {
+        self.comparison.is_some()
     }
 
-    /// Adds the matching `rows` of a local comparison. `named` lists their span, resource and scope attributes.
+    /// Adds the matching `rows` of a comparison that needs only columns. `named` lists their span, resource and scope attributes.
     /// `columns` must provide these attributes and all compared intrinsics, including the root's name and service.
-    ///
-    /// Returns false without adding anything if columns cannot decide the selection.
     ///
     /// # Errors
     /// Fails if a column cannot be read.
     pub fn add_comparison_rows<C: SpanColumns>(
         &mut self,
-        columns: &mut C,
-        rows: &RowSet,
+        columns: &C,
+        rows: &[u32],
         named: Vec<Attribute>,
-    ) -> Result<bool, C::Error> {
-        let Some((selection, range)) = &self.comparison else { return Ok(false) };
-        let (selected, is_exact) = selection.matching_rows(columns)?;
-        if !is_exact {
-            return Ok(false);
-        }
+    ) -> Result<(), C::Error> {
+        let Some((selection, range)) = &self.comparison else { return Ok(()) };
+        let mut selected = selection.select_rows(columns, rows.to_vec())?.into_iter().peekable();
+        let starts = columns.start_times(rows)?;
+        let weights = if self.is_weighted { columns.weights(rows)? } else { None };
 
-        let starts = columns.start_times();
-        let weights = if self.is_weighted { columns.weights()? } else { None };
-        let compared_row = |row: usize| {
-            let time_ns = i64::try_from(starts[row]).unwrap_or(i64::MAX);
+        let mut step_cache = StepCache::default();
+        let compared = rows.iter().zip(starts).enumerate().map(|(index, (row, time_ns))| {
             Some(ComparedRow {
-                row,
-                side: side(selected.contains(row), *range, time_ns),
-                step: self.grid.bucket_index(time_ns)?,
-                weight: weights.as_ref().map_or(1, |weights| weights[row]),
+                side: side(selected.next_if_eq(row).is_some(), *range, time_ns),
+                step: step_cache.step_index(&self.grid, time_ns)?,
+                weight: weights.as_ref().map_or(1, |weights| weights[index]),
             })
-        };
-        let rows: Vec<ComparedRow> = rows.iter().filter_map(compared_row).collect();
+        });
+        let compared = Vec::from_iter(compared);
 
         for attribute in compared_attributes(named) {
-            if let Some(column) = columns.column(&attribute)? {
-                self.count_column(&attribute, &column, &rows);
+            if let Some(column) = columns.column(&attribute, rows)? {
+                self.count_column(attribute.label(), &column, &compared);
             }
         }
-        Ok(true)
+        Ok(())
     }
 
-    fn count_column(&mut self, attribute: &Attribute, column: &DictionaryColumn, rows: &[ComparedRow]) {
-        let mut key = [Value::Nil, Value::Text(attribute.label().into()), Value::Nil];
-        let mut slots_by_code = vec![[None; 2]; column.values.len()];
+    /// Counts the values of a column. `rows` has `None` for the rows that are outside the steps.
+    fn count_column(&mut self, label: String, column: &DictionaryColumn, rows: &[Option<ComparedRow>]) {
+        let mut known = self.compared_slots.0.remove(&label).unwrap_or_default();
+        // The inner `None` is for a value that is not compared.
+        let mut slots_by_code: Vec<[Option<Option<u32>>; 2]> =
+            vec![[None; 2]; column.dictionary.value_count()];
 
-        for row in rows {
-            let code = column.codes[row.row] as usize;
-            let values = &column.values[code];
-            let Some(value) = values.items.first().filter(|_| !values.is_list) else { continue };
-
-            let slot = *slots_by_code[code][row.side as usize].get_or_insert_with(|| {
-                key[0] = Value::Int(row.side);
-                key[2] = value.clone();
-                self.slot_for_key(&key)
+        for (code, row) in column.codes.iter().zip(rows) {
+            let Some(row) = row else { continue };
+            let slot = *slots_by_code[*code as usize][row.side as usize].get_or_insert_with(|| {
+                self.compared_slot(&mut known, row.side, column.dictionary.value(*code))
             });
-            self.add_to_slot(slot, row.step, 0.0, row.weight);
+
+            if let Some(slot) = slot {
+                self.add_to_slot(slot, row.step, 0.0, row.weight);
+            }
         }
+        self.compared_slots.0.insert(label, known);
+    }
+
+    /// Returns the slot of a value among the `known` values of its attribute, or `None` if it is missing or a list.
+    fn compared_slot(
+        &mut self,
+        known: &mut ValueSlots,
+        side: i64,
+        mut values: AttributeValues<'_>,
+    ) -> Option<u32> {
+        let value = values.items.pop().filter(|_| !values.is_list)?;
+        let lookup: &HashMap<Value<'_>, SideSlots> = known;
+
+        lookup.get(&value).and_then(|slots| slots[side as usize]).or_else(|| {
+            let slot = self.add_state(3);
+            known.entry(value.into_owned()).or_default()[side as usize] = Some(slot);
+            Some(slot)
+        })
     }
 
     /// Counts each attribute value of the span for `compare()`.
     pub(super) fn add_to_comparison(
         &mut self,
         spans: &dyn SpanSource,
-        tree: Option<&TraceTree>,
+        tree: Option<&TraceTree<'_>>,
         span: usize,
         (step, weight): (usize, u64),
         time_ns: i64,
@@ -104,14 +147,16 @@ impl SpanAggregator {
         });
         for attribute in compared_attributes(named.collect()) {
             let values = match tree.filter(|_| attribute.is_of_trace()) {
-                Some(tree) => tree.attribute_values(spans, span, &attribute),
+                Some(tree) => tree.attribute_values(span, &attribute),
                 None => spans.values(span, &attribute, 0),
             };
-            let Some(value) = values.items.into_iter().next().filter(|_| !values.is_list) else { continue };
 
-            let key = [Value::Int(side), Value::Text(attribute.label().into()), value.into_owned()];
-            let slot = self.slot_for_key(&key);
-            self.add_to_slot(slot, step, 0.0, weight);
+            let label = attribute.label();
+            let mut known = self.compared_slots.0.remove(&label).unwrap_or_default();
+            if let Some(slot) = self.compared_slot(&mut known, side, values) {
+                self.add_to_slot(slot, step, 0.0, weight);
+            }
+            self.compared_slots.0.insert(label, known);
         }
     }
 }

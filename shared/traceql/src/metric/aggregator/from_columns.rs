@@ -4,30 +4,28 @@
 use std::collections::HashMap;
 
 use foldhash::fast::RandomState;
+use smallvec::SmallVec;
 use tricord_series::StepGrid;
 
 use super::super::bucket::Bucket;
-use super::super::exemplar::{Exemplar, ExemplarSampler, NamedValues};
-use super::SpanAggregator;
+use super::super::exemplar::{Exemplar, ExemplarSampler, trace_hash};
+use super::{SpanAggregator, exemplar_attributes, owned_key, span_labels};
 use crate::ast::{Attribute, Intrinsic};
 use crate::columns::{DictionaryColumn, SpanColumns};
 use crate::filter::SpanFilter;
-use crate::rows::RowSet;
-use crate::spans::AttributeValues;
 use crate::value::Value;
-
-/// Returns the exemplar labels for the span in a row.
-type ExemplarLabelsFn<'a, C> = &'a dyn Fn(&mut C, usize) -> Result<NamedValues, <C as SpanColumns>::Error>;
 
 /// Marks an index that has not been looked up yet.
 const UNRESOLVED: u32 = u32::MAX;
 /// The number of adjacent buckets in one page of [`BucketSlots`].
 const PAGE_BUCKETS: usize = 16;
 const PAGES_PER_GROUP: usize = Bucket::COUNT.div_ceil(PAGE_BUCKETS);
+/// Up to this many combinations of the codes of several attributes are numbered without a hash table.
+const MAX_DENSE_CODES: usize = 1 << 12;
 
 /// Caches the most recent step and its time range, because adjacent rows usually start in the same step.
 #[derive(Default)]
-struct StepCache {
+pub(super) struct StepCache {
     after_ns: i64,
     until_ns: i64,
     step: usize,
@@ -35,7 +33,7 @@ struct StepCache {
 
 impl StepCache {
     #[inline]
-    fn step_index(&mut self, grid: &StepGrid, time_ns: i64) -> Option<usize> {
+    pub(super) fn step_index(&mut self, grid: &StepGrid, time_ns: i64) -> Option<usize> {
         if self.after_ns < time_ns && time_ns <= self.until_ns {
             return Some(self.step);
         }
@@ -58,14 +56,15 @@ pub(super) struct BucketSlots {
 }
 
 impl BucketSlots {
-    fn offset(&mut self, group: &[Value<'static>]) -> u32 {
-        if let Some(offset) = self.offsets.get(group) {
+    fn offset(&mut self, group: &[Value<'_>]) -> u32 {
+        let offsets: &HashMap<Vec<Value<'_>>, u32, RandomState> = &self.offsets;
+        if let Some(offset) = offsets.get(group) {
             return *offset;
         }
 
         let offset = self.pages.len() as u32;
         self.pages.extend([UNRESOLVED; PAGES_PER_GROUP]);
-        self.offsets.insert(group.to_vec(), offset);
+        self.offsets.insert(owned_key(group), offset);
         offset
     }
 
@@ -82,192 +81,237 @@ impl BucketSlots {
     }
 }
 
-/// The values of all `by` attributes as one dictionary-encoded column.
-struct GroupColumn {
+/// The values of all `by` attributes in a list of rows.
+struct GroupColumns {
+    /// Each column with the group value of the spans that do not have its attribute.
+    columns: Vec<(DictionaryColumn, Value<'static>)>,
+    /// A number for each row. Rows with equal numbers are in the same group.
     codes: Vec<u32>,
-    /// The concatenated keys of all codes.
-    values: Vec<Value<'static>>,
-    key_len: usize,
+    code_count: usize,
 }
 
-impl GroupColumn {
-    fn code_count(&self) -> usize {
-        self.values.len().checked_div(self.key_len).unwrap_or(1)
-    }
+impl GroupColumns {
+    /// Returns `None` if a `by` attribute is not available as a column.
+    fn read<C: SpanColumns>(
+        group_by: &[(SpanFilter, Value<'static>)],
+        columns: &C,
+        rows: &[u32],
+    ) -> Result<Option<Self>, C::Error> {
+        let mut groups = Self { columns: Vec::new(), codes: vec![0; rows.len()], code_count: 1 };
+        for (expr, missing_value) in group_by {
+            let Some(attribute) = expr.as_attribute() else { return Ok(None) };
+            let Some(column) = columns.column(attribute, rows)? else { return Ok(None) };
 
-    fn key(&self, code: usize) -> &[Value<'static>] {
-        &self.values[code * self.key_len..][..self.key_len]
-    }
-
-    fn series_key(&self, code: usize, bucket: Option<Bucket>) -> Vec<Value<'static>> {
-        self.key(code).iter().cloned().chain(bucket.map(Bucket::to_key)).collect()
-    }
-
-    /// Appends the keys of `other` to the keys of this column. Only the codes of `rows` remain valid.
-    fn join(mut self, other: &Self, rows: &RowSet) -> Self {
-        let mut values = Vec::new();
-        let mut joined_codes: HashMap<(u32, u32), u32, RandomState> = HashMap::default();
-        for row in rows.iter() {
-            let pair = (self.codes[row], other.codes[row]);
-            let next_code = joined_codes.len() as u32;
-            self.codes[row] = *joined_codes.entry(pair).or_insert_with(|| {
-                values.extend_from_slice(self.key(pair.0 as usize));
-                values.extend_from_slice(other.key(pair.1 as usize));
-                next_code
-            });
+            groups.combine_codes(&column);
+            groups.columns.push((column, missing_value.clone()));
         }
-        Self { codes: self.codes, values, key_len: self.key_len + other.key_len }
+        Ok(Some(groups))
+    }
+
+    fn combine_codes(&mut self, column: &DictionaryColumn) {
+        let value_count = column.dictionary.value_count();
+        let pairs = self.codes.iter_mut().zip(&column.codes);
+
+        if self.code_count == 1 || self.code_count.saturating_mul(value_count) <= MAX_DENSE_CODES {
+            pairs.for_each(|(code, other)| *code = *code * value_count as u32 + other);
+            self.code_count *= value_count;
+            return;
+        }
+
+        let mut combined: HashMap<(u32, u32), u32, RandomState> = HashMap::default();
+        for (code, other) in pairs {
+            let next_code = combined.len() as u32;
+            *code = *combined.entry((*code, *other)).or_insert(next_code);
+        }
+        self.code_count = combined.len();
+    }
+
+    /// Returns the series key of the row at an index.
+    fn key(&self, index: usize, bucket: Option<Bucket>) -> SmallVec<[Value<'_>; 4]> {
+        let values = self.columns.iter().map(|(column, missing_value)| {
+            let mut values = column.value_at(index).items;
+            values.pop().filter(|_| values.is_empty()).unwrap_or_else(|| missing_value.borrowed())
+        });
+        values.chain(bucket.map(|bucket| bucket.to_key())).collect()
     }
 }
+
+/// What a row adds to its series: the measured number and its bucket, if the query has them.
+type Measurement = (Option<f64>, Option<Bucket>);
 
 /// The values that a query aggregates.
 enum MeasuredColumn {
+    None,
     Durations(Vec<i64>),
-    Attribute(DictionaryColumn),
-}
-
-impl MeasuredColumn {
-    /// Returns `None` if `expr` is not available as a column.
-    fn read<C: SpanColumns>(expr: &SpanFilter, columns: &mut C) -> Result<Option<Self>, C::Error> {
-        Ok(match expr.as_attribute() {
-            Some(Attribute::Intrinsic(Intrinsic::Duration)) => Some(Self::Durations(columns.durations())),
-            Some(attribute) => columns.column(attribute)?.map(Self::Attribute),
-            None => None,
-        })
-    }
-
-    /// Returns the number in a row and its bucket, or `None` if the row has no number.
-    #[inline]
-    fn get(&self, row: usize, is_precise: bool) -> Option<(f64, Option<Bucket>)> {
-        match self {
-            Self::Durations(nanos) => {
-                Some((nanos[row] as f64, Bucket::from_value(&Value::Duration(nanos[row]), is_precise)))
-            }
-            Self::Attribute(column) => match column.values[column.codes[row] as usize].items.as_slice() {
-                [value] => Some((value.number()?, Bucket::from_value(value, is_precise))),
-                _ => None,
-            },
-        }
-    }
+    /// The code of each row, and the measurement of each code that has one.
+    Attribute(Vec<u32>, Vec<Option<Measurement>>),
 }
 
 impl SpanAggregator {
-    /// Adds the given rows, which must match the query's span-local filter. The two callbacks return the
-    /// trace hash and the exemplar labels of a row.
-    ///
-    /// Returns false without adding anything if a required attribute is not available as a column. The caller
-    /// must then add the spans individually.
+    /// Adds `rows`, which must match the query's span-local filter.
     ///
     /// # Errors
     /// Fails if a column cannot be read.
-    pub fn add_rows<C: SpanColumns>(
-        &mut self,
-        columns: &mut C,
-        rows: &RowSet,
-        row_trace_hash: &dyn Fn(&C, usize) -> u64,
-        exemplar_labels: ExemplarLabelsFn<'_, C>,
-    ) -> Result<bool, C::Error> {
-        let Some(groups) = self.group_column(columns, rows)? else { return Ok(false) };
-        let measured = match &self.measured {
-            Some(expr) => MeasuredColumn::read(expr, columns)?,
-            None => None,
+    pub fn add_rows<C: SpanColumns>(&mut self, columns: &C, rows: &[u32]) -> Result<(), C::Error> {
+        let groups = GroupColumns::read(&self.group_by, columns, rows)?;
+        let Some((groups, measured)) = groups.zip(self.measured_column(columns, rows)?) else {
+            return self.add_rows_individually(columns, rows);
         };
-        if measured.is_none() && self.measured.is_some() {
-            return Ok(false);
-        }
 
-        let starts = columns.start_times();
-        let weights = if self.is_weighted { columns.weights()? } else { None };
-        let mut indexes_by_code = vec![UNRESOLVED; groups.code_count()];
+        let starts = columns.start_times(rows)?;
+        let weights = if self.is_weighted { columns.weights(rows)? } else { None };
+        let mut indexes_by_code = vec![UNRESOLVED; groups.code_count];
         let mut step_cache = StepCache::default();
-        let mut last_offer: Option<((u64, u64), i64)> = None;
 
-        for row in rows.iter() {
-            let time_ns = i64::try_from(starts[row]).unwrap_or(i64::MAX);
-            let Some(step) = step_cache.step_index(&self.grid, time_ns) else { continue };
-            let (value, bucket) = match measured.as_ref().map(|column| column.get(row, self.is_precise)) {
-                None => (None, None),
-                Some(Some((number, _))) if !self.is_bucketed => (Some(number), None),
-                Some(Some((number, Some(bucket)))) => (Some(number), Some(bucket)),
-                Some(Some((number, None))) if self.zero_bucket.is_some() => (Some(number), self.zero_bucket),
-                Some(_) => continue,
-            };
+        for (index, (time_ns, code)) in starts.iter().zip(&groups.codes).enumerate() {
+            let Some(step) = step_cache.step_index(&self.grid, *time_ns) else { continue };
+            let Some((value, bucket)) = self.measurement(&measured, index) else { continue };
 
-            let code = groups.codes[row] as usize;
-            let slot = self.slot_for_code(&groups, code, bucket, &mut indexes_by_code[code]);
-            let weight = weights.as_ref().map_or(1, |weights| weights[row]);
+            let slot = self.slot_for_row(&groups, index, bucket, &mut indexes_by_code[*code as usize]);
+            let weight = weights.as_ref().map_or(1, |weights| weights[index]);
             self.add_to_slot(slot, step, value.unwrap_or(0.0), weight);
-
-            if self.max_exemplars > 0 {
-                let slice = ExemplarSampler::slice_index(&self.grid, self.max_exemplars, time_ns);
-                let hash = row_trace_hash(columns, row);
-                // Only the earliest span of a trace in a slice can be an exemplar.
-                if last_offer.is_some_and(|(key, last_ns)| key == (slice, hash) && last_ns < time_ns) {
-                    continue;
-                }
-
-                last_offer = Some(((slice, hash), time_ns));
-                if self.exemplar_sampler.may_keep(slice, hash, time_ns) {
-                    let labels = exemplar_labels(columns, row)?;
-                    let exemplar =
-                        Exemplar { time_ns, value, labels, series_key: groups.series_key(code, bucket) };
-                    self.exemplar_sampler.offer(slice, hash, time_ns, || exemplar);
-                }
-            }
         }
-        Ok(true)
+
+        if self.max_exemplars > 0 {
+            self.offer_exemplars(columns, rows, &starts, (&groups, &measured))?;
+        }
+        Ok(())
     }
 
-    /// Returns the slot of a series. `index` caches the slot of `code` or, if the query has buckets, its offset in
-    /// [`BucketSlots`].
-    #[inline]
-    fn slot_for_code(
-        &mut self,
-        groups: &GroupColumn,
-        code: usize,
-        bucket: Option<Bucket>,
-        index: &mut u32,
-    ) -> u32 {
-        if *index == UNRESOLVED {
-            let key = groups.key(code);
-            *index = if self.is_bucketed { self.bucket_slots.offset(key) } else { self.slot_for_key(key) };
+    /// Adds rows whose groups or measurements depend on an attribute that has no column.
+    fn add_rows_individually<C: SpanColumns>(&mut self, columns: &C, rows: &[u32]) -> Result<(), C::Error> {
+        let mut referenced = std::collections::BTreeSet::new();
+        for expr in self.group_by.iter().map(|(expr, _)| expr).chain(&self.measured) {
+            expr.node.collect_attributes(&mut referenced);
         }
-        let Some(bucket) = bucket else { return *index };
 
-        let position = self.bucket_slots.position(*index, bucket);
+        let state = Attribute::Intrinsic(Intrinsic::TraceState);
+        let attributes =
+            Vec::from_iter(referenced.into_iter().cloned().chain(exemplar_attributes()).chain([state]));
+        columns
+            .visit_spans(&Vec::from_iter(&attributes), rows, &mut |spans, span| self.add(spans, None, span))
+    }
+
+    /// Returns `None` if the measured attribute is not available as a column.
+    fn measured_column<C: SpanColumns>(
+        &self,
+        columns: &C,
+        rows: &[u32],
+    ) -> Result<Option<MeasuredColumn>, C::Error> {
+        let column = match self.measured.as_ref().map(SpanFilter::as_attribute) {
+            None => return Ok(Some(MeasuredColumn::None)),
+            Some(Some(Attribute::Intrinsic(Intrinsic::Duration))) => {
+                return Ok(Some(MeasuredColumn::Durations(columns.durations(rows)?)));
+            }
+            Some(Some(attribute)) => columns.column(attribute, rows)?,
+            Some(None) => None,
+        };
+
+        Ok(column.map(|DictionaryColumn { codes, dictionary }| {
+            let measure = |code: u32| match dictionary.value(code).items.as_slice() {
+                [value] => self.measure(value),
+                _ => None,
+            };
+            MeasuredColumn::Attribute(codes, (0..dictionary.value_count() as u32).map(measure).collect())
+        }))
+    }
+
+    /// Returns `None` if the query does not count the row at an index.
+    #[inline]
+    fn measurement(&self, measured: &MeasuredColumn, index: usize) -> Option<Measurement> {
+        match measured {
+            MeasuredColumn::None => Some((None, None)),
+            MeasuredColumn::Durations(nanos) => self.measure(&Value::Duration(nanos[index])),
+            MeasuredColumn::Attribute(codes, measurements) => measurements[codes[index] as usize],
+        }
+    }
+
+    #[inline]
+    fn measure(&self, value: &Value<'_>) -> Option<Measurement> {
+        let bucket = match self.is_bucketed {
+            true => Some(Bucket::from_value(value, self.is_precise).or(self.zero_bucket)?),
+            false => None,
+        };
+        Some((Some(value.number()?), bucket))
+    }
+
+    /// Returns the slot of a row's series. `cached` holds the slot of the row's group or, if the query has buckets, its
+    /// offset in [`BucketSlots`].
+    #[inline]
+    fn slot_for_row(
+        &mut self,
+        groups: &GroupColumns,
+        index: usize,
+        bucket: Option<Bucket>,
+        cached: &mut u32,
+    ) -> u32 {
+        if *cached == UNRESOLVED {
+            let key = groups.key(index, None);
+            *cached = if self.is_bucketed { self.bucket_slots.offset(&key) } else { self.slot_for_key(&key) };
+        }
+        let Some(bucket) = bucket else { return *cached };
+
+        let position = self.bucket_slots.position(*cached, bucket);
         if self.bucket_slots.slots[position] == UNRESOLVED {
-            self.bucket_slots.slots[position] = self.slot_for_key(&groups.series_key(code, Some(bucket)));
+            self.bucket_slots.slots[position] = self.slot_for_key(&groups.key(index, Some(bucket)));
         }
         self.bucket_slots.slots[position]
     }
 
-    /// Returns the groups of `rows`, or `None` if a `by` attribute is not available as a column.
-    fn group_column<C: SpanColumns>(
-        &self,
-        columns: &mut C,
-        rows: &RowSet,
-    ) -> Result<Option<GroupColumn>, C::Error> {
-        let mut joined: Option<GroupColumn> = None;
-        for (expr, missing_value) in &self.group_by {
-            let Some(attribute) = expr.as_attribute() else { return Ok(None) };
-            let Some(DictionaryColumn { codes, values }) = columns.column(attribute)? else {
-                return Ok(None);
-            };
+    /// Offers the counted rows as exemplars. Most traces are rejected by their hash alone.
+    fn offer_exemplars<C: SpanColumns>(
+        &mut self,
+        columns: &C,
+        rows: &[u32],
+        starts: &[i64],
+        (groups, measured): (&GroupColumns, &MeasuredColumn),
+    ) -> Result<(), C::Error> {
+        let (grid, max_exemplars) = (self.grid, self.max_exemplars);
+        let slice_of = |time_ns| ExemplarSampler::slice_index(&grid, max_exemplars, time_ns);
 
-            let group_value = |mut values: AttributeValues<'static>| match values.items.pop() {
-                Some(value) if values.items.is_empty() => value,
-                _ => missing_value.clone(),
-            };
-            let column =
-                GroupColumn { codes, values: values.into_iter().map(group_value).collect(), key_len: 1 };
-            joined = Some(match joined {
-                Some(joined) => joined.join(&column, rows),
-                None => column,
-            });
+        for (id, indexes) in columns.traces(rows) {
+            let hash = trace_hash(&id);
+            let times = starts[indexes.clone()].iter();
+            let (first_ns, last_ns) =
+                times.fold((i64::MAX, i64::MIN), |(first, last), time| (first.min(*time), last.max(*time)));
+
+            let first_slice = slice_of(first_ns);
+            if first_slice == slice_of(last_ns)
+                && !self.exemplar_sampler.may_keep(first_slice, hash, first_ns)
+            {
+                continue;
+            }
+
+            // Only the earliest span of a trace in a slice can be an exemplar, so later ones need no labels.
+            let mut indexes =
+                Vec::from_iter(indexes.filter(|index| grid.bucket_index(starts[*index]).is_some()));
+            indexes.sort_unstable_by_key(|index| starts[*index]);
+
+            for index in indexes {
+                let (time_ns, slice) = (starts[index], slice_of(starts[index]));
+                let Some((value, bucket)) = self.measurement(measured, index) else { continue };
+                if !self.exemplar_sampler.may_keep(slice, hash, time_ns) {
+                    continue;
+                }
+
+                let mut labels = Vec::new();
+                columns.visit_spans(
+                    &exemplar_attributes().each_ref(),
+                    &rows[index..=index],
+                    &mut |spans, span| {
+                        labels = span_labels(spans, span);
+                    },
+                )?;
+
+                let series_key = owned_key(&groups.key(index, bucket));
+                self.exemplar_sampler.offer(slice, hash, time_ns, || Exemplar {
+                    time_ns,
+                    value,
+                    labels,
+                    series_key,
+                });
+            }
         }
-
-        let single_group =
-            || GroupColumn { codes: vec![0; rows.row_count()], values: Vec::new(), key_len: 0 };
-        Ok(Some(joined.unwrap_or_else(single_group)))
+        Ok(())
     }
 }

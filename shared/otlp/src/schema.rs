@@ -1,29 +1,43 @@
-//! Field tables for the OTLP messages, which drive validation and JSON conversion.
+//! Field tables for the OTLP messages, which drive validation, JSON conversion and the canonical encoding.
 
-use super::super::DecodeBudget;
+/// The tag bytes of the scalar fields of `AnyValue`.
+pub mod tag {
+    /// `string_value`
+    pub const STRING: u8 = 1 << 3 | 2;
+    /// `bool_value`
+    pub const BOOL: u8 = 2 << 3;
+    /// `int_value`
+    pub const INT: u8 = 3 << 3;
+    /// `double_value`
+    pub const DOUBLE: u8 = 4 << 3 | 1;
+}
 
 /// Describes a protobuf message type.
-pub(super) struct MessageSchema {
+pub struct MessageSchema {
     /// Name for error messages.
-    pub(super) name: &'static str,
+    pub name: &'static str,
     /// The known fields.
-    pub(super) fields: &'static [FieldSchema],
+    pub fields: &'static [FieldSchema],
     /// Estimated memory use of one decoded message, in bytes.
-    pub(super) decoded_bytes: usize,
+    pub decoded_bytes: usize,
 }
 
 /// Describes a field of a message.
-pub(super) struct FieldSchema {
-    pub(super) number: u32,
+pub struct FieldSchema {
+    /// The field number.
+    pub number: u32,
     /// The lowerCamelCase name used in JSON.
-    pub(super) json_name: &'static str,
-    pub(super) kind: FieldKind,
-    pub(super) repeated: bool,
+    pub json_name: &'static str,
+    /// The type of the field, or of its elements.
+    pub kind: FieldKind,
+    /// Whether the field is a list.
+    pub repeated: bool,
 }
 
 /// The type of a field.
 #[derive(Clone, Copy)]
-pub(super) enum FieldKind {
+#[expect(missing_docs, reason = "the other variants are named after protobuf's types")]
+pub enum FieldKind {
     Str,
     /// Base64 in JSON.
     Bytes,
@@ -44,22 +58,26 @@ pub(super) enum FieldKind {
 }
 
 impl MessageSchema {
-    pub(super) fn field_by_number(&self, number: u32) -> Option<&'static FieldSchema> {
-        self.fields.iter().find(|field| field.number == number)
+    /// Looks up a field by its number.
+    #[must_use]
+    #[inline]
+    pub fn field_by_number(&self, number: u32) -> Option<&'static FieldSchema> {
+        // Most tables are numbered from 1 without gaps.
+        let by_position = self.fields.get((number as usize).wrapping_sub(1));
+        let has_number = |field: &&FieldSchema| field.number == number;
+        by_position.filter(has_number).or_else(|| self.fields.iter().find(has_number))
     }
 
     /// Looks up a field by its JSON name. As in the protobuf JSON mapping, the original field name is also
     /// accepted, such as `resource_spans` for `resourceSpans`.
-    pub(super) fn field_by_json_name(&self, name: &str) -> Option<&'static FieldSchema> {
+    #[must_use]
+    #[inline]
+    pub fn field_by_json_name(&self, name: &str) -> Option<&'static FieldSchema> {
         let found = self.fields.iter().find(|field| field.json_name == name);
         found.or_else(|| match name.contains('_') {
             true => self.fields.iter().find(|field| is_snake_case_of(name, field.json_name)),
             false => None,
         })
-    }
-
-    pub(super) fn charge(&self, budget: &mut DecodeBudget) -> Result<(), crate::error::Error> {
-        budget.charge(self.decoded_bytes)
     }
 }
 
@@ -82,7 +100,8 @@ const fn repeated(number: u32, json_name: &'static str, kind: FieldKind) -> Fiel
 
 macro_rules! message {
     ($name:ident, $decoded_bytes:literal, [$($field:expr),* $(,)?]) => {
-        pub(super) static $name: MessageSchema = MessageSchema { name: stringify!($name), fields: &[$($field),*], decoded_bytes: $decoded_bytes };
+        #[doc = concat!("The schema of the message `", stringify!($name), "`.")]
+        pub static $name: MessageSchema = MessageSchema { name: stringify!($name), fields: &[$($field),*], decoded_bytes: $decoded_bytes };
     };
 }
 
@@ -338,7 +357,6 @@ message!(
         single(2, "spanId", Id),
         single(3, "traceState", Str),
         single(4, "parentSpanId", Id),
-        single(16, "flags", Fixed32),
         single(5, "name", Str),
         single(6, "kind", SPAN_KIND),
         single(7, "startTimeUnixNano", Fixed64),
@@ -350,6 +368,7 @@ message!(
         repeated(13, "links", msg(&LINK)),
         single(14, "droppedLinksCount", Varint),
         single(15, "status", msg(&STATUS)),
+        single(16, "flags", Fixed32),
     ]
 );
 message!(
