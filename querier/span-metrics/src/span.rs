@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 
-use tricord_model::protobuf::{ProtoFields, WireValue, attribute_text, messages, value_text};
+use tricord_model::protobuf::{ProtoFields, attribute_text, key_and_value, messages, value_text};
 use tricord_model::{TraceId, span_weight};
 
 /// The values of `opentelemetry.proto.trace.v1.Span.SpanKind`.
@@ -87,7 +87,7 @@ impl<'a> SpanFields<'a> {
                 // Internal spans have no peer.
                 SPAN_ATTRIBUTES if span.kind != kind::INTERNAL => {
                     let pair = field.bytes();
-                    let Some((1, WireValue::Bytes(key))) = ProtoFields(pair).next() else { continue };
+                    let (key, _) = key_and_value(pair);
                     match PeerAttribute::from_key(key) {
                         Some(peer) => span.peers[peer as usize] = Some(pair),
                         None => span.may_share_id |= key == b"network.local.address",
@@ -154,8 +154,8 @@ pub(super) fn resource_attributes<'a, const N: usize>(
 ) -> [Option<Cow<'a, str>>; N] {
     let mut pairs: [Option<&'a [u8]>; N] = [None; N];
     for pair in messages(resource, RESOURCE_ATTRIBUTES) {
-        let pair_key = messages(pair, 1).next();
-        if let Some(index) = keys.iter().position(|key| pair_key == Some(key.as_bytes())) {
+        let (pair_key, _) = key_and_value(pair);
+        if let Some(index) = keys.iter().position(|key| pair_key == key.as_bytes()) {
             pairs[index].get_or_insert(pair);
         }
     }

@@ -5,6 +5,7 @@ use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue, any_value};
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use opentelemetry_proto::tonic::trace::v1::{Span as OtlpSpan, Status, span::Link};
 use prost::Message;
+use tricord_model::protobuf::put;
 use tricord_model::{ReceiptWriter, SpanRecord, TraceId, encode_spans_with_note};
 
 use super::super::edges::remove_scopes;
@@ -178,6 +179,22 @@ fn graph_includes_databases_queues_and_virtual_nodes() {
         "an unpaired call expires after one more period"
     );
     assert!(shard.0.end_period().is_empty() && shard.0.tenants.is_empty());
+}
+
+#[test]
+fn finds_peers_if_fields_are_in_reverse_order() {
+    let field = |number: u32, bytes: &[u8]| {
+        let mut out = Vec::new();
+        put::bytes(number, bytes, &mut out);
+        out
+    };
+    let client = span("shop", CLIENT, 2, 1, &[]);
+    let attribute = [field(2, &field(1, b"redis")), field(1, b"db.system")].concat();
+    let encoded = [field(9, &attribute), client.span.to_vec()].concat();
+
+    let mut shard = TestShard::new(&SpanMetricsConfig::default());
+    shard.add(&[SpanRecord { span: encoded.into(), ..client }]);
+    assert_eq!(shard.edges(), [edge("shop redis database", 1, 0)]);
 }
 
 #[test]
