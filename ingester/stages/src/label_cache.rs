@@ -252,6 +252,7 @@ mod tests {
     use proptest::prelude::*;
     use prost::Message;
     use tricord_model::{Batch, BatchView, ByteSize, Labels, Sample, SeriesView, ShardId};
+    use tricord_testkit::RawMessage;
     use tricord_testkit::decoder_fixtures::remote_write as pb;
 
     use super::*;
@@ -375,6 +376,26 @@ mod tests {
             let routed = route_v1(&cache, &Tenant::default(), &request);
             assert_eq!(routed_series(&routed)[0].1, Labels::from_pairs(pairs));
             assert_eq!(cache.table.read().entries.len(), 1);
+        }
+    }
+
+    #[test]
+    fn trailing_labels_and_unpacked_references_are_cached() {
+        let message = RawMessage::default;
+        let sample = || message().int(2, 5);
+        let label = message().text(1, "__name__").text(2, "v1");
+        let v1 = message().nested(1, message().nested(2, sample()).nested(1, label));
+        let symbols = message().text(4, "").text(4, "__name__").text(4, "v2");
+        let v2 = symbols.nested(5, message().int(1, 1).int(1, 2).nested(2, sample()));
+
+        let cache = LabelCache::default();
+        for _ in 0..2 {
+            let routed = route_with(&cache, &Tenant::default(), |sink| {
+                remote_write::decode(&v1.0, &mut DecodeBudget::new(1 << 20), sink).unwrap();
+                remote_write_v2::decode(&v2.0, &mut DecodeBudget::new(1 << 20), sink).unwrap();
+            });
+            assert_eq!(routed_series(&routed).len(), 2);
+            assert_eq!(cache.table.read().entries.len(), 2);
         }
     }
 

@@ -5,11 +5,12 @@ use std::sync::Arc;
 use tricord_model::codec::split_varint;
 use tricord_model::protobuf::{ProtoFields, WireError, WireValue};
 use tricord_model::{
-    Exemplar, MetricKind, MetricMetadata, Sample, SampleValue, SeriesBatch, SeriesData, parse_wire_labels,
+    Exemplar, MetricKind, MetricMetadata, Sample, SampleValue, SeriesBatch, SeriesData, SlowPath,
+    parse_wire_labels,
 };
 
 use super::labels::{build_labels, display_labels, normalize_series_labels};
-use super::wire_labels::cacheable_labels;
+use super::wire_labels::split_series;
 use super::{DecodeBudget, SeriesSink, histogram};
 use crate::error::Error;
 
@@ -26,22 +27,23 @@ pub fn decode(bytes: &[u8], budget: &mut DecodeBudget, sink: &mut dyn SeriesSink
         match number {
             1 => {
                 let bytes = field.try_bytes(number)?;
-                let leading = cacheable_labels(bytes);
+                budget.charge(size_of::<SeriesBatch>() + 64 + bytes.len())?;
+                let (wire_labels, rest) = split_series(bytes);
                 pairs.clear();
-                decode_series(bytes, leading.len(), &mut pairs, &mut buffers, budget)?;
+                decode_series(rest, &mut pairs, &mut buffers, budget)?;
 
-                // The label cache applies only if all labels are at the start of the message.
-                let has_only_leading_labels = pairs.is_empty() && !buffers.has_invalid_label;
-                if has_only_leading_labels
+                // The label cache applies only if the rest of the message has no labels.
+                let is_cacheable = pairs.is_empty() && !buffers.has_invalid_label;
+                if is_cacheable
                     && buffers.is_fully_valid()
-                    && sink.try_push_cached(leading, &buffers.data())
+                    && sink.try_push_cached(wire_labels, &buffers.data())
                 {
                     continue;
                 }
 
-                prepend_leading_labels(leading, &mut pairs, &mut buffers, budget)?;
+                prepend_wire_labels(wire_labels, &mut pairs, &mut buffers, budget)?;
                 let validated = validate_labels(&mut pairs, buffers.has_invalid_label);
-                buffers.finish(validated.map(|()| &*pairs), has_only_leading_labels.then_some(leading), sink);
+                buffers.finish(validated.map(|()| &*pairs), is_cacheable.then_some(wire_labels), sink);
             }
             3 => {
                 let (family, metadata) = decode_metadata(field.try_bytes(number)?)?;
@@ -129,7 +131,10 @@ impl SeriesBuffers {
                 }
             }
             Ok(labels) => {
-                sink.push_series(labels, wire_labels, &SeriesData { samples, exemplars, delta: false })
+                if wire_labels.is_none() {
+                    SlowPath::UncachedLabels.count();
+                }
+                sink.push_series(labels, wire_labels, &SeriesData { samples, exemplars, delta: false });
             }
             Err(reason) => {
                 self.rejected_samples += samples.len() as u64;
@@ -155,19 +160,15 @@ fn validate_labels(pairs: &mut Vec<(&str, &str)>, has_invalid_label: bool) -> Re
     normalize_series_labels(pairs)
 }
 
-/// Decodes a series, except for its first `leading_len` bytes, which hold its [`cacheable_labels`]. Any further
-/// labels are added to `pairs`.
+/// Decodes the fields of a series other than its cacheable labels. Any further labels are added to `pairs`.
 #[inline]
 fn decode_series<'a>(
-    bytes: &'a [u8],
-    leading_len: usize,
+    rest: &'a [u8],
     pairs: &mut Vec<(&'a str, &'a str)>,
     buffers: &mut SeriesBuffers,
     budget: &mut DecodeBudget,
 ) -> Result<(), Error> {
-    budget.charge(size_of::<SeriesBatch>() + 64 + bytes.len())?;
     buffers.clear();
-    let rest = &bytes[leading_len..];
     if let Some(sample) = try_decode_single_sample(rest) {
         budget.charge(size_of::<Sample>())?;
         buffers.samples.push(sample);
@@ -205,31 +206,35 @@ fn decode_series_fields<'a>(
     Ok(())
 }
 
-/// Fast path for the most common encoding: the labels are followed by exactly one sample, with its value
-/// before its timestamp.
+/// Fast path for the most common encoding: exactly one sample, with its value before its timestamp.
 #[inline]
 fn try_decode_single_sample(bytes: &[u8]) -> Option<Sample> {
-    let [0x12, len @ 0..0x80, 0x09, rest @ ..] = bytes else { return None };
-    if usize::from(*len) != bytes.len() - 2 {
+    let [0x12, len @ 0..0x80, sample @ ..] = bytes else { return None };
+    if usize::from(*len) != sample.len() {
         return None;
     }
-    let (value, rest) = rest.split_first_chunk::<8>()?;
+
+    let (value, rest) = match sample {
+        [0x09, rest @ ..] => rest.split_first_chunk::<8>()?,
+        // Prometheus omits a value of zero.
+        _ => (&[0; 8], sample),
+    };
     let [0x10, time @ ..] = rest else { return None };
     let (t_ms, rest) = split_varint(time).ok()?;
     rest.is_empty().then(|| Sample::float(t_ms as i64, f64::from_le_bytes(*value)))
 }
 
-/// Decodes the leading labels of a series and inserts them before the labels already in `pairs`.
-fn prepend_leading_labels<'a>(
-    leading: &'a [u8],
+/// Decodes the cacheable labels of a series and inserts them before the labels already in `pairs`.
+fn prepend_wire_labels<'a>(
+    wire_labels: &'a [u8],
     pairs: &mut Vec<(&'a str, &'a str)>,
     buffers: &mut SeriesBuffers,
     budget: &mut DecodeBudget,
 ) -> Result<(), Error> {
     let trailing = std::mem::take(pairs);
-    let consumed = parse_wire_labels(leading, pairs);
+    let consumed = parse_wire_labels(wire_labels, pairs);
     budget.charge(pairs.len() * size_of::<(&str, &str)>())?;
-    let mut message = ProtoFields(&leading[consumed..]);
+    let mut message = ProtoFields(&wire_labels[consumed..]);
     while let Some((number, field)) = message.try_next()? {
         push_label(field.try_bytes(number)?, pairs, buffers, budget)?;
     }
@@ -335,4 +340,14 @@ fn decode_metadata(bytes: &[u8]) -> Result<(String, MetricMetadata), WireError> 
         }
     }
     Ok((family, metadata))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn sample_without_a_value_takes_the_fast_path() {
+        assert_eq!(try_decode_single_sample(&[0x12, 2, 0x10, 5]), Some(Sample::float(5, 0.0)));
+    }
 }

@@ -1,8 +1,10 @@
 //! Decodes remote write 2.0 (`io.prometheus.write.v2.Request`) in place. All strings are references into one
 //! symbol table.
 
+use std::borrow::Cow;
+
 use foldhash::HashSet;
-use tricord_model::protobuf::{ProtoFields, WireError, WireValue};
+use tricord_model::protobuf::{ProtoFields, WireError, WireValue, put};
 use tricord_model::{Exemplar, METRIC_NAME, MetricKind, MetricMetadata, SampleValue, SeriesBatch};
 
 use super::labels::{build_labels, display_labels, normalize_series_labels};
@@ -131,21 +133,15 @@ impl SeriesDecoder<'_> {
 
         let mut metadata = None;
         let mut created_ms = 0;
-        let mut packed = None;
+        let mut packed: Cow<'_, [u8]> = Cow::Borrowed(&[]);
         let mut message = ProtoFields(bytes);
         while let Some((number, field)) = message.try_next()? {
             match (number, field) {
                 // Clients usually send all references in one packed field. Defer decoding it, because a cache
                 // hit does not need the list.
-                (1, WireValue::Bytes(encoded)) if packed.is_none() && references.is_empty() => {
-                    packed = Some(encoded)
-                }
-                (1, field) => {
-                    if let Some(first) = packed.take() {
-                        decode_references(number, WireValue::Bytes(first), references, budget)?;
-                    }
-                    decode_references(number, field, references, budget)?;
-                }
+                (1, WireValue::Bytes(encoded)) if packed.is_empty() => packed = Cow::Borrowed(encoded),
+                (1, WireValue::Bytes(encoded)) => packed.to_mut().extend_from_slice(encoded),
+                (1, field) => put::raw_varint(field.try_varint(number)?, packed.to_mut()),
                 (2, field) => {
                     budget.charge(size_of::<tricord_model::Sample>())?;
                     buffers.samples.push(decode_sample(field.try_bytes(number)?)?);
@@ -173,7 +169,7 @@ impl SeriesDecoder<'_> {
         let is_mixed = float_count > 0 && float_count < buffers.samples.len();
 
         wire_labels.clear();
-        let metric = packed.and_then(|packed| symbols.encode_wire_labels(packed, wire_labels));
+        let metric = symbols.encode_wire_labels(&packed, wire_labels);
         if let Some(metric) = metric
             && !is_mixed
             && buffers.is_fully_valid()
@@ -183,9 +179,7 @@ impl SeriesDecoder<'_> {
             return metadata.map_or(Ok(()), |refs| refs.push_once(metric, symbols, families, budget, sink));
         }
 
-        if let Some(packed) = packed {
-            decode_references(1, WireValue::Bytes(packed), references, budget)?;
-        }
+        decode_references(1, WireValue::Bytes(&packed), references, budget)?;
         budget.charge(references.len() * size_of::<&str>())?;
         let mut validated = symbols.resolve_labels(references, pairs).and_then(|()| {
             let text_bytes: usize = pairs.iter().map(|(name, value)| name.len() + value.len()).sum();
@@ -321,8 +315,6 @@ fn family_name(name: &str, kind: MetricKind) -> &str {
 
 #[cfg(test)]
 mod tests {
-    use tricord_model::protobuf::put;
-
     use super::super::DecodedRequest;
     use super::*;
 

@@ -3,7 +3,9 @@
 use proptest::prelude::*;
 use prost::Message;
 use tricord_model::protobuf::put;
-use tricord_model::{BucketSpan, CounterResetHint, Labels, MetricKind, STALE_NAN, Sample, SampleValue};
+use tricord_model::{
+    BucketSpan, CounterResetHint, Labels, MetricKind, STALE_NAN, Sample, SampleValue, SlowPath,
+};
 use tricord_testkit::decoder_fixtures::remote_write::{
     self as pb, float_sample, integer_histogram, labels, symbols,
 };
@@ -92,6 +94,16 @@ fn reports_invalid_series_and_keeps_valid_ones() {
         assert_eq!(decoded.batch.series[0].labels.name(), "good");
         assert!(decoded.rejected.reasons[0].contains(reason), "{:?}", decoded.rejected.reasons);
     }
+}
+
+#[test]
+fn counts_series_that_cannot_be_cached() {
+    let long = "x".repeat(20_000);
+    let timeseries = vec![series(labels(&[("__name__", "m"), ("id", &long)]), vec![float_sample(1, 1.0)])];
+
+    let before = SlowPath::UncachedLabels.total();
+    decode_v1(&pb::WriteRequest { timeseries, metadata: vec![] });
+    assert!(SlowPath::UncachedLabels.total() > before);
 }
 
 #[test]

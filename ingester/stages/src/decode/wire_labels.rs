@@ -2,6 +2,7 @@
 //! every protocol are cached and forwarded to data nodes in this encoding. The cache also accepts the longer labels of
 //! a remote write 1.0 request, such as the `id` of cAdvisor, but those are decoded again for a resend.
 
+use tricord_model::protobuf::ProtoFields;
 use tricord_model::{leading_labels, parse_wire_labels};
 
 /// Size of the tags and lengths of a label's name and value. Excludes the label's own tag and length.
@@ -32,12 +33,26 @@ pub fn split_label(labels: &[u8]) -> Option<(&[u8], &[u8], usize)> {
 
 /// Like [`leading_labels`], but includes labels of up to 16 KiB.
 #[inline]
-pub(crate) fn cacheable_labels(series: &[u8]) -> &[u8] {
+fn cacheable_labels(series: &[u8]) -> &[u8] {
     let mut end = leading_labels(series).len();
     while let Some((_, _, len)) = split_label(&series[end..]) {
         end += len;
     }
     &series[..end]
+}
+
+/// Splits a `TimeSeries` message into its cacheable labels, which are its first or its last fields, and the rest.
+#[inline]
+pub(crate) fn split_series(series: &[u8]) -> (&[u8], &[u8]) {
+    let mut unread = ProtoFields(series);
+    while !unread.0.starts_with(&[0x0a]) && unread.next().is_some() {}
+    let (before, from_labels) = series.split_at(series.len() - unread.0.len());
+
+    let (labels, after) = from_labels.split_at(cacheable_labels(from_labels).len());
+    match (before, after) {
+        ([], rest) | (rest, []) => (labels, rest),
+        _ => (&[], series),
+    }
 }
 
 /// Appends a label. Returns false and appends nothing if the label is too long.
@@ -55,20 +70,6 @@ pub(crate) fn push_label_bytes(name: &[u8], value: &[u8], labels: &mut Vec<u8>) 
     labels.extend_from_slice(&[0x0a, label_len as u8, 0x0a, name.len() as u8]);
     labels.extend_from_slice(name);
     labels.extend_from_slice(&[0x12, value.len() as u8]);
-    labels.extend_from_slice(value);
-    true
-}
-
-/// Like [`push_label_bytes`], for a name and value that already include their tags and lengths. Concatenated,
-/// they must be `0x0a`, the name's length, the name, `0x12`, the value's length and the value.
-#[inline]
-pub(crate) fn push_tagged_label(name: &[u8], value: &[u8], labels: &mut Vec<u8>) -> bool {
-    let label_len = name.len() + value.len();
-    if label_len >= LABEL_SIZE_LIMIT {
-        return false;
-    }
-    labels.extend_from_slice(&[0x0a, label_len as u8]);
-    labels.extend_from_slice(name);
     labels.extend_from_slice(value);
     true
 }

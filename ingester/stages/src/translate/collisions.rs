@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tricord_model::{Tenant, protobuf};
 use tricord_runtime::LogLimiter;
-use xxhash_rust::xxh3::xxh3_64;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use super::TranslationConfig;
 use super::instance::is_location_key;
@@ -62,16 +62,18 @@ impl CollisionDetector {
         let mut location = 0;
 
         for attribute in protobuf::messages(resource, 1) {
-            let key = protobuf::text(attribute, 1);
+            let (key, value) = protobuf::key_and_value(attribute);
+            let hash = || xxh3_64_with_seed(value, xxh3_64(key));
+            let key = std::str::from_utf8(key).unwrap_or_default();
             if key == "service.name" {
-                name = protobuf::text(protobuf::bytes(attribute, 2), 1);
+                name = protobuf::text(value, 1);
             }
 
             match key {
                 "service.instance.id" => return,
-                "service.name" | "service.namespace" => service ^= xxh3_64(attribute),
-                _ if translation.is_promoted(key) => service ^= xxh3_64(attribute),
-                _ if is_location_key(key) => location ^= xxh3_64(attribute),
+                "service.name" | "service.namespace" => service ^= hash(),
+                _ if translation.is_promoted(key) => service ^= hash(),
+                _ if is_location_key(key) => location ^= hash(),
                 _ => {}
             }
         }
@@ -100,5 +102,29 @@ impl CollisionDetector {
             latest: location,
         };
         has_recurred
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tricord_testkit::{METRICS_REQUEST, RawMessage, encode_like_collector};
+
+    use super::*;
+
+    fn request(host: &str) -> Vec<u8> {
+        let message = RawMessage::default;
+        let attribute = |key: &str, value: &str| message().text(1, key).nested(2, message().text(1, value));
+        let resource =
+            message().nested(1, attribute("service.name", "shop")).nested(1, attribute("host.name", host));
+        message().nested(1, message().nested(1, resource)).0
+    }
+
+    #[test]
+    fn detects_a_process_that_sends_through_a_collector() {
+        let detector = CollisionDetector::default();
+        for request in [request("a"), encode_like_collector(&METRICS_REQUEST, &request("b")), request("a")] {
+            detector.observe_request(&Tenant::default(), &request, &TranslationConfig::default());
+        }
+        assert_eq!(detector.warning(), Some(WARNING));
     }
 }

@@ -6,10 +6,10 @@
 
 use std::io::Write as _;
 
-use tricord_model::protobuf::{ProtoFields, WireValue};
+use tricord_model::protobuf::{ProtoFields, WireValue, parse_short_key_value};
 
 use super::{TranslationStrategy, label_name};
-use crate::decode::wire_labels::{push_label_bytes, push_tagged_label};
+use crate::decode::wire_labels::push_label_bytes;
 
 /// The fields of a gauge or sum data point other than its attributes.
 #[derive(Debug, Default, PartialEq)]
@@ -51,32 +51,18 @@ impl NumberPoint {
 /// it.
 #[inline]
 fn push_attribute(bytes: &[u8], strategy: TranslationStrategy, cache_key: &mut Vec<u8>) -> Option<()> {
-    let [0x0a, key_len @ 0..0x80, rest @ ..] = bytes else { return None };
-    let (key, rest) = rest.split_at_checked(usize::from(*key_len))?;
-    let [0x12, any_len @ 0..0x80, any_value @ ..] = rest else { return None };
-    if usize::from(*any_len) != any_value.len() {
-        return None;
-    }
+    let (key, any_value) = parse_short_key_value(bytes)?;
 
-    let is_valid_name = is_valid_label_name(key) || !strategy.escapes_names();
     let mut digits = [0; 20];
     let value = match any_value {
-        [0x0a, len @ 0..0x80, text @ ..] if usize::from(*len) == text.len() => {
-            if is_valid_name {
-                // OTLP and remote write use the same protobuf tags for these strings, so the bytes can be
-                // copied unchanged.
-                let name = bytes.get(..key.len() + 3)?;
-                return push_tagged_label(name, &any_value[1..], cache_key).then_some(());
-            }
-            text
-        }
+        [0x0a, len @ 0..0x80, text @ ..] if usize::from(*len) == text.len() => text,
         [0x10, 0] => b"false",
         [0x10, 1] => b"true",
         [0x18, ..] => format_integer(any_value, &mut digits)?,
         _ => return None,
     };
 
-    let pushed = if is_valid_name {
+    let pushed = if is_valid_label_name(key) || !strategy.escapes_names() {
         push_label_bytes(key, value, cache_key)
     } else {
         let name = label_name(std::str::from_utf8(key).ok()?, strategy);

@@ -11,7 +11,7 @@ use opentelemetry_proto::tonic::metrics::v1::{
 };
 use tricord_model::{
     Exemplar, FloatHistogram, MetricKind, MetricMetadata, STALE_NAN, Sample, SampleValue, SeriesBatch,
-    SeriesData,
+    SeriesData, SlowPath,
 };
 
 use super::labels::{LabelPairs, attribute_to_string, scope_labels};
@@ -438,6 +438,11 @@ impl MetricTranslator<'_> {
         let target = &*target;
         target.merge_resource_labels(&mut pairs, family.scope);
 
+        // The caller's key is unusable if it repeats a name, for example because an attribute is called `job`.
+        let point_key = point.cache_key.filter(|key| {
+            pairs.series_labels(&family.name, None).is_ok_and(|labels| labels_equal(key, &labels))
+        });
+
         let start_ms = if family.has_start_time { ns_to_ms(point.start_ns) } else { 0 };
         let is_stale = point.flags & NO_RECORDED_VALUE_FLAG != 0;
         let mut series_points = series_points.peekable();
@@ -460,7 +465,7 @@ impl MetricTranslator<'_> {
                 SeriesData { samples: &[sample], exemplars: &series_point.exemplars, delta: family.is_delta };
 
             self.cache_key.clear();
-            let is_cacheable = point.cache_key.is_none()
+            let is_cacheable = point_key.is_none()
                 && pairs.append_series_cache_key(name, series_point.label, &mut self.cache_key);
             if is_cacheable && self.sink.try_push_cached(&self.cache_key, &data) {
                 continue;
@@ -475,12 +480,13 @@ impl MetricTranslator<'_> {
                 }
             };
 
-            let cache_key = point.cache_key.or(is_cacheable.then_some(self.cache_key.as_slice()));
-            self.sink.push_series(
-                &labels,
-                cache_key.filter(|cache_key| labels_equal(cache_key, &labels)),
-                &data,
-            );
+            let sorted_key =
+                Some(self.cache_key.as_slice()).filter(|key| is_cacheable && labels_equal(key, &labels));
+            let cache_key = point_key.or(sorted_key);
+            if cache_key.is_none() {
+                SlowPath::UncachedLabels.count();
+            }
+            self.sink.push_series(&labels, cache_key, &data);
         }
         Ok(true)
     }

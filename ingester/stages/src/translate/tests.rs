@@ -10,8 +10,10 @@ use opentelemetry_proto::tonic::metrics::v1::{
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use proptest::prelude::*;
 use prost::Message;
-use tricord_model::{Batch, ByteSize, Labels, Tenant};
+use tricord_model::{Batch, ByteSize, Labels, Tenant, protobuf};
+use tricord_testkit::{METRICS_REQUEST, encode_like_collector};
 
+use super::label_key::NumberPoint;
 use super::metrics::MetricTranslator;
 use super::{TranslationConfig, TranslationStrategy, translate};
 use crate::TenantLimits;
@@ -236,6 +238,24 @@ proptest! {
     }
 
     #[test]
+    fn collector_encoding_gives_the_same_cache_key(mut point in any_number()) {
+        // NaN is not equal to itself.
+        point.value = None;
+        let data = Some(Data::Gauge(Gauge { data_points: vec![point] }));
+        let metrics = vec![Metric { data, ..Metric::default() }];
+        let scope_metrics = vec![ScopeMetrics { metrics, ..ScopeMetrics::default() }];
+        let resource_metrics = vec![ResourceMetrics { scope_metrics, ..ResourceMetrics::default() }];
+        let request = ExportMetricsServiceRequest { resource_metrics }.encode_to_vec();
+
+        let parse = |request: &[u8]| {
+            let point = [1, 2, 2, 5, 1].into_iter().fold(request, protobuf::bytes);
+            let mut key = Vec::new();
+            NumberPoint::parse(point, TranslationStrategy::default(), &mut key).map(|point| (point, key))
+        };
+        prop_assert_eq!(parse(&encode_like_collector(&METRICS_REQUEST, &request)), parse(&request));
+    }
+
+    #[test]
     fn label_cache_does_not_change_results(request in any_request(), translation in any_translation()) {
         let bytes = request.encode_to_vec();
         let fresh = route_with_cache(&LabelCache::default(), &bytes, &translation).unwrap();
@@ -271,6 +291,16 @@ proptest! {
 
 #[test]
 fn repeated_series_hits_label_cache() {
+    check_label_cache_hit("code");
+}
+
+#[test]
+fn series_with_colliding_names_hits_label_cache() {
+    check_label_cache_hit("job");
+}
+
+#[track_caller]
+fn check_label_cache_hit(second_key: &str) {
     let pair = |key: &str, value| KeyValue {
         key: key.into(),
         value: Some(AnyValue { value: Some(value) }),
@@ -279,7 +309,7 @@ fn repeated_series_hits_label_cache() {
     let point = |value: f64| NumberDataPoint {
         attributes: vec![
             pair("http.method", Any::StringValue("GET".into())),
-            pair("code", Any::IntValue(200)),
+            pair(second_key, Any::IntValue(200)),
         ],
         time_unix_nano: 60_000_000_000,
         value: Some(number_data_point::Value::AsDouble(value)),

@@ -75,6 +75,9 @@ fn decode_span(bytes: &[u8]) -> Result<ZipkinSpan, WireError> {
             _ => {}
         }
     }
+
+    // Tags are a map, which Go encodes in random order. Sorting them makes a retry identical to the original.
+    span.tags.sort_by(|(left, _), (right, _)| left.cmp(right));
     Ok(span)
 }
 

@@ -91,6 +91,7 @@ fn protobuf_and_json_decode_equally() {
         (10, &annotation),
         (11, &message(&[(1, b"error"), (2, b"true")])),
         (11, &message(&[(1, b"x"), (2, b"y")])),
+        (11, &message(&[(1, b"b"), (2, b"c")])),
     ]);
     put::varint(4, 2, &mut span);
     put::fixed64(6, 7, &mut span);
@@ -105,7 +106,7 @@ fn protobuf_and_json_decode_equally() {
         "timestamp": 7, "duration": 3, "shared": true,
         "localEndpoint": { "serviceName": "shop", "ipv4": "10.0.0.1", "ipv6": "101::1", "port": 80 },
         "remoteEndpoint": { "serviceName": "db" }, "annotations": [{ "timestamp": 8, "value": "ws" }],
-        "tags": { "error": "true", "x": "y" },
+        "tags": { "error": "true", "x": "y", "b": "c" },
     }]));
     assert_eq!(decoded.batch.spans, from_equivalent_json.batch.spans);
     let (_, _, span) = decode_record(&from_equivalent_json.batch.spans[0]);
