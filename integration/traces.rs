@@ -1,6 +1,7 @@
 //! Tests of trace ingestion, TraceQL and the Tempo, Jaeger and Zipkin APIs.
 
 pub(crate) mod apis;
+mod encodings;
 mod erasure;
 mod filters;
 mod grpc;

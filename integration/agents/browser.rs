@@ -9,6 +9,7 @@ use tricord_testkit::eventually;
 use super::fixture::{TIMEOUT, free_address, start_server};
 use crate::client_scripts::{node_script, run};
 use crate::faults::run_tricord;
+use crate::security::access::TOKEN_SHA256;
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs the Node.js clients"]
@@ -17,10 +18,9 @@ async fn documented_setup_monitors_a_page_with_a_browser_token() -> Result<()> {
     let access = dir.path().join("access.yaml");
     let backend_token = "backend-secret";
     let hash = hex::encode(Sha256::digest(backend_token));
-    std::fs::write(
-        &access,
-        format!("tokens: {{backend: {{sha256: [{hash}], tenants: [shop], rights: [read, write]}}}}"),
-    )?;
+    let backend = format!("backend: {{sha256: [{hash}], tenants: [shop], rights: [read, write]}}");
+    let operator = format!("operator: {{sha256: [{TOKEN_SHA256}], tenants: ['*'], rights: [admin]}}");
+    std::fs::write(&access, format!("tokens: {{{backend}, {operator}}}"))?;
     let access_flag = format!("--access={}", access.display());
     let server = start_server(&[access_flag.as_str()]).await?;
 
@@ -31,5 +31,5 @@ async fn documented_setup_monitors_a_page_with_a_browser_token() -> Result<()> {
 
     let arguments = [server.http(), server.otlp_http(), &origin, browser_token.trim(), backend_token];
     run(node_script("browser_monitoring.cjs")?.args(arguments))?;
-    Ok(())
+    server.client().with_bearer_token("abc").ensure_no_slow_paths().await
 }

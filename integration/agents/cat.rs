@@ -40,7 +40,8 @@ async fn python_sdk_sends_nested_transactions_across_services() -> Result<()> {
     let result = check_services(&server.client().with_tenant("shop"), &id).await;
     services.wait()?;
     assert!(fetch_trace(&server.client(), &id, &[]).await.unwrap_or_default().is_empty());
-    result
+    result?;
+    server.client().ensure_no_slow_paths().await
 }
 
 async fn check_services(client: &TestClient, id: &str) -> Result<()> {

@@ -114,7 +114,8 @@ async fn all_transports_give_the_same_span_in_the_listener_tenant() -> Result<()
     }
     let errors = r#"sum(traces_spanmetrics_calls_total{span_kind="SPAN_KIND_SERVER", status_code="STATUS_CODE_ERROR"})"#;
     wait_for_value(&client, errors, 5.0).await?;
-    wait_for_dropped_message(&server.client(), "jaeger_udp", "invalid").await
+    wait_for_dropped_message(&server.client(), "jaeger_udp", "invalid").await?;
+    client.ensure_no_slow_paths().await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -122,8 +123,9 @@ async fn all_transports_give_the_same_span_in_the_listener_tenant() -> Result<()
 async fn authenticated_client_produces_service_graph_edges() -> Result<()> {
     let (dir, address) = (tempfile::tempdir()?, free_address()?);
     let (web, access) = (dir.path().join("web.yaml"), dir.path().join("access.yaml"));
-    fs::write(&web, format!("basic_auth_users: {{app: {PASSWORD_HASH}}}"))?;
-    let users = "users: {app: {tenants: [shop], rights: [read, write]}}";
+    fs::write(&web, format!("basic_auth_users: {{app: {PASSWORD_HASH}, operator: {PASSWORD_HASH}}}"))?;
+    let users =
+        "users: {app: {tenants: [shop], rights: [read, write]}, operator: {tenants: ['*'], rights: [admin]}}";
     fs::write(
         &access,
         format!("{users}\ntokens: {{viewer: {{sha256: [{TOKEN_SHA256}], tenants: [shop], rights: [read]}}}}"),
@@ -150,7 +152,8 @@ async fn authenticated_client_produces_service_graph_edges() -> Result<()> {
     wait_for_trace_id(&client, r#"{ event:name = "exception" && event.exception.type = "Deadlock" }"#)
         .await?;
     wait_for_service_edge(&client, "shop", "stock").await?;
-    wait_for_value(&client, r#"sum(traces_service_graph_request_failed_total{server="items"})"#, 3.0).await
+    wait_for_value(&client, r#"sum(traces_service_graph_request_failed_total{server="items"})"#, 3.0).await?;
+    server.client().with_basic_auth("operator", "secret").ensure_no_slow_paths().await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -53,9 +53,11 @@ async fn wait_for_log(client: &TestClient, query: &str) -> Result<(Value, String
 async fn python_agent_sends_correlated_traces_logs_and_meters() -> Result<()> {
     let (dir, address) = (tempfile::tempdir()?, free_address()?);
     let [web, access, agent_log] = ["web.yaml", "access.yaml", "agent.log"].map(|name| dir.path().join(name));
-    fs::write(&web, format!("basic_auth_users: {{reader: {PASSWORD_HASH}}}"))?;
+    fs::write(&web, format!("basic_auth_users: {{reader: {PASSWORD_HASH}, operator: {PASSWORD_HASH}}}"))?;
     let tokens = format!("tokens: {{agent: {{sha256: [{TOKEN_SHA256}], tenants: [shop], rights: [write]}}}}");
-    fs::write(&access, format!("users: {{reader: {{tenants: [shop], rights: [read]}}}}\n{tokens}"))?;
+    let users =
+        "users: {reader: {tenants: [shop], rights: [read]}, operator: {tenants: ['*'], rights: [admin]}}";
+    fs::write(&access, format!("{users}\n{tokens}"))?;
     let server = start_server(&[
         &format!("--skywalking-listen={address}"),
         &format!("--web-config={}", web.display()),
@@ -79,7 +81,8 @@ async fn python_agent_sends_correlated_traces_logs_and_meters() -> Result<()> {
     services.wait()?;
     let agent_log = fs::read_to_string(agent_log)?;
     ensure!(!agent_log.contains("Traceback") && !agent_log.contains("[ERROR]"), "{agent_log}");
-    result
+    result?;
+    server.client().with_basic_auth("operator", "secret").ensure_no_slow_paths().await
 }
 
 async fn check_python_services(client: &TestClient) -> Result<()> {

@@ -96,5 +96,5 @@ async fn ingests_all_sdk_instruments_and_a_trace() -> Result<()> {
         check_metrics(&tricord.client(), &service).await.with_context(|| protocol)?;
         check_trace(&tricord.client(), &sent, &service).await.with_context(|| protocol)?;
     }
-    Ok(())
+    tricord.client().ensure_no_slow_paths().await
 }

@@ -203,7 +203,8 @@ async fn query_results_match_prometheus() -> Result<()> {
         let theirs = fixture.prometheus.api("/api/v1/query_range", &parameters).await.context(template)?;
         ensure_same_result(query, &ours, &theirs)?;
     }
-    compare_promtool_output(fixture.tricord.http(), &fixture.prometheus_address)
+    compare_promtool_output(fixture.tricord.http(), &fixture.prometheus_address)?;
+    client.ensure_no_slow_paths().await
 }
 
 /// A tenant that exceeds its rate limit must get a status that Prometheus retries. Prometheus drops samples
@@ -251,7 +252,7 @@ async fn rate_limited_tenant_loses_no_samples() -> Result<()> {
     eventually(TIMEOUT, has_enough_scrapes).await?;
     let dropped = count("failed").await?;
     ensure!(dropped == 0.0, "{dropped} samples were dropped");
-    Ok(())
+    client.ensure_no_slow_paths().await
 }
 
 /// Checks that `promtool query instant` prints the same result for Tricord and Prometheus.

@@ -86,14 +86,14 @@ fn exporter_client(tricord: &SingleProcess, exporter: &str) -> TestClient {
     tricord.client().with_tenant(&exporter_tenant(exporter))
 }
 
-/// Waits until the tenant of each exporter has exactly `orders` orders.
+/// Waits until the tenant of each exporter has exactly `orders` orders, and checks that none took a slow path.
 async fn wait_for_orders(tricord: &SingleProcess, exporters: &[&str], orders: u64) -> Result<()> {
     for exporter in exporters {
         let client = exporter_client(tricord, exporter);
         let stored = OrderSender::expected_counts(orders).wait_until_stored(&client, SERVICE).await;
         stored.with_context(|| (*exporter).to_owned())?;
     }
-    Ok(())
+    tricord.client().ensure_no_slow_paths().await
 }
 
 fn ensure_no_warnings(collector: &CollectorProcess) -> Result<()> {
@@ -112,6 +112,7 @@ async fn basic_configuration_delivers_every_signal_without_warnings() -> Result<
     manual.sender.send(0..10).await?;
 
     OrderSender::expected_counts(10).wait_until_stored(&tricord.client(), SERVICE).await?;
+    tricord.client().ensure_no_slow_paths().await?;
     ensure_no_warnings(&collector)
 }
 
@@ -123,7 +124,7 @@ async fn remote_configuration_uses_tls_a_token_and_a_tenant() -> Result<()> {
     let access_file = dir.path().join("access.yaml");
     let users = format!("basic_auth_users: {{ann: '{PASSWORD_HASH}'}}\n");
     let access = json!({
-        "users": {"ann": {"tenants": ["shop"], "rights": ["read"]}},
+        "users": {"ann": {"tenants": ["*"], "rights": ["read", "admin"]}},
         "tokens": {"otlp": {"sha256": [TOKEN_SHA256], "tenants": ["pay", "shop"], "rights": ["write"]}},
     });
     write_certificate(dir.path())?;
@@ -149,7 +150,8 @@ async fn remote_configuration_uses_tls_a_token_and_a_tenant() -> Result<()> {
 
     fs::write(&web_file, users)?;
     let client = tricord.client().with_basic_auth("ann", "secret").with_tenant("shop");
-    OrderSender::expected_counts(3).wait_until_stored(&client, SERVICE).await
+    OrderSender::expected_counts(3).wait_until_stored(&client, SERVICE).await?;
+    client.ensure_no_slow_paths().await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -175,7 +177,8 @@ async fn persistent_queue_loses_and_doubles_nothing_across_kills() -> Result<()>
 
     // Any duplicates are ahead of these orders in the queue.
     manual.sender.send(100..120).await?;
-    OrderSender::expected_counts(120).wait_until_stored(&tricord.client(), SERVICE).await
+    OrderSender::expected_counts(120).wait_until_stored(&tricord.client(), SERVICE).await?;
+    tricord.client().ensure_no_slow_paths().await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -53,7 +53,7 @@ async fn check_agent(protocol: &str, address: fn(&SingleProcess) -> &str) -> Res
     ensure!(catalog["services"].as_array().map(Vec::len) == Some(1), "{catalog}");
     assert_eq!(catalog["services"][0]["signals"], json!(["metrics", "logs", "traces"]));
     assert_eq!(catalog["services"][0]["instances"], 1);
-    Ok(())
+    client.ensure_no_slow_paths().await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -220,5 +220,6 @@ async fn pod_logs_and_events_reach_the_service_of_their_pod() -> Result<()> {
     let server = SingleProcess::start(BINARY).await?;
 
     check_logs(&cluster, &server, dir.path()).await?;
-    check_events(&cluster, &server, dir.path()).await
+    check_events(&cluster, &server, dir.path()).await?;
+    server.client().ensure_no_slow_paths().await
 }

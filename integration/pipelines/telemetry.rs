@@ -11,6 +11,8 @@ use tricord_testkit::{
 
 /// The service that [`OrderSender`] reports.
 pub(super) const SERVICE: &str = "shop";
+/// The attributes of its spans and data points.
+const ATTRIBUTES: [(&str, &str); 2] = [("shop.region", "north"), ("currency", "EUR")];
 
 /// The stored telemetry of one service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,15 +75,17 @@ impl OrderSender {
 
     /// Sends one order for each timestamp, in one request per signal. An order lasts one millisecond.
     pub(super) async fn send_at(&self, times_ms: &[i64]) -> Result<()> {
+        let attributes = otlp_attributes(&ATTRIBUTES);
         let mut spans = Vec::new();
         let mut records = Vec::new();
         let mut points = Vec::new();
         for time_ms in times_ms {
             let start = format!("{time_ms}000000");
             let end = format!("{}000000", time_ms + 1);
-            spans.push(TestSpan::new(*time_ms, *time_ms, "order", start.as_str(), end.as_str()));
+            let span = TestSpan::new(*time_ms, *time_ms, "order", start.as_str(), end.as_str());
+            spans.push(span.with_attributes(&ATTRIBUTES));
             records.push(log_record(start.as_str(), "placed an order", &[]));
-            points.push(json!({"startTimeUnixNano": start, "timeUnixNano": end, "asInt": "1"}));
+            points.push(json!({"startTimeUnixNano": start, "timeUnixNano": end, "asInt": "1", "attributes": attributes}));
         }
 
         let resource = [("service.name", SERVICE)];

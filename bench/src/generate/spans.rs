@@ -8,6 +8,7 @@ use opentelemetry_proto::tonic::resource::v1::Resource;
 use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
 use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span, Status, status::StatusCode};
 use prost::Message;
+use tricord_testkit::{TRACES_REQUEST, encode_like_collector};
 
 use super::client_seed;
 use crate::fleet::mix_bits;
@@ -174,7 +175,7 @@ impl TraceBuilder<'_> {
     }
 }
 
-/// Encodes spans as an OTLP request with one resource per pod.
+/// Encodes spans as the Collector does, in an OTLP request with one resource per pod.
 fn encode_request(mut spans: Vec<(usize, Span)>) -> Vec<u8> {
     spans.sort_by_key(|(pod, _)| *pod);
     let resource_spans = spans.chunk_by(|left, right| left.0 == right.0).map(|spans| {
@@ -197,7 +198,9 @@ fn encode_request(mut spans: Vec<(usize, Span)>) -> Vec<u8> {
             ..ResourceSpans::default()
         }
     });
-    ExportTraceServiceRequest { resource_spans: resource_spans.collect() }.encode_to_vec()
+
+    let request = ExportTraceServiceRequest { resource_spans: resource_spans.collect() };
+    encode_like_collector(&TRACES_REQUEST, &request.encode_to_vec())
 }
 
 impl ClientLoad {

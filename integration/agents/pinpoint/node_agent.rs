@@ -145,5 +145,6 @@ async fn services_form_one_tree_across_ingesters_and_restarts() -> Result<()> {
     cluster.restart_all().await?;
     open_listeners(&mut cluster, collector_ports).await?;
     let proxy = cluster.proxy()?;
-    eventually(TIMEOUT, || check_checkout(&services[0], &proxy)).await
+    eventually(TIMEOUT, || check_checkout(&services[0], &proxy)).await?;
+    cluster.ensure_no_slow_paths().await
 }

@@ -87,7 +87,10 @@ async fn run_pipeline_with_kills(kills: u32) -> Result<()> {
     expected.wait_until_stored(&reference.client(), "orders").await?;
     expected.wait_until_stored(&proxy, "orders").await?;
     wait_for_equal_samples(&proxy, &reference.client()).await?;
-    check_events(&proxy, events).await
+    check_events(&proxy, events).await?;
+
+    reference.client().ensure_no_slow_paths().await?;
+    cluster.ensure_no_slow_paths().await
 }
 
 /// Returns the configuration of the Kafka exporter in the manual.
