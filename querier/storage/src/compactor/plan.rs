@@ -10,6 +10,7 @@ use tricord_model::{Seq, ShardId, Tenant};
 use crate::generation::{CompactionInput, GenerationSource, ReadCache};
 use crate::manifest::{ManifestEntry, WINDOWS_PER_MONTH, day_start};
 use crate::shard::handle::ShardHandle;
+use crate::signal::Signal;
 use crate::store_core::StoreCore;
 use crate::store_core::months::MIN_DAYS_PER_MONTH;
 use crate::tombstone::Tombstone;
@@ -83,6 +84,19 @@ impl ShardSources {
         Ok(tenants)
     }
 
+    /// Returns whether a source has span blocks that an older release stored without columns.
+    fn has_outdated_spans(&self, core: &StoreCore) -> Result<bool, Error> {
+        let input = self.open(core);
+        for source in self.sources.iter().filter(|(_, entry)| entry.records[Signal::Traces] > 0) {
+            for tenant in self.tenants(core)? {
+                if input.reader(*source, &tenant).has_empty_span_filter()? {
+                    return Ok(true);
+                }
+            }
+        }
+        Ok(false)
+    }
+
     /// Opens the sources for reading.
     pub(super) fn open<'a>(&'a self, core: &'a StoreCore) -> CompactionInput<'a> {
         CompactionInput {
@@ -147,7 +161,7 @@ pub(super) fn plan_compactions(
         let range_len_ms = core.config.window_ms.saturating_mul(i64::from(windows));
         let is_month = windows == WINDOWS_PER_MONTH;
         let is_shortest = !is_month && length_index + 1 == lengths.len();
-        for ((class, start_ms), sources) in group_by_range(core, windows, range_len_ms, now_ms) {
+        for ((class, start_ms), sources) in group_by_range(core, windows, range_len_ms, now_ms, forced) {
             let shards = sources.ready;
             if !core.allows_window_count(class, windows) || (is_month && !has_enough_days(core, &shards)) {
                 continue;
@@ -179,11 +193,13 @@ pub(super) fn plan_compactions(
 
 /// Groups local generations by retention class and by time range, where each range is `windows` windows long. A
 /// shard is ready in a group if it has several generations in the range and all of them can be compacted.
+/// If `forced` is set, one generation with outdated spans is enough.
 fn group_by_range(
     core: &StoreCore,
     windows: u16,
     range_len_ms: i64,
     now_ms: i64,
+    forced: bool,
 ) -> BTreeMap<(u8, i64), RangeSources> {
     let is_month = windows == WINDOWS_PER_MONTH;
     let mut groups: BTreeMap<(u8, i64), RangeSources> = BTreeMap::new();
@@ -219,7 +235,7 @@ fn group_by_range(
                 start_ms,
                 start_ms.saturating_add(range_len_ms),
             );
-            if !is_compactable || !is_intact || sources.len() < 2 {
+            if !is_compactable || !is_intact || (sources.len() < 2 && !forced) {
                 continue;
             }
 
@@ -234,16 +250,18 @@ fn group_by_range(
                 continue;
             }
 
+            let is_single = sources.len() == 1;
             if !is_month {
                 // The output sorts after all generations of the first window, so it must replace all of them.
                 let first_window_len = sources.partition_point(|(window_ms, _)| *window_ms == start_ms);
                 sources.truncate(MAX_SOURCES.max(first_window_len));
             }
-            group.ready.push(ShardSources {
-                handle: Arc::clone(&handle),
-                sources,
-                tombstones: tombstones.clone(),
-            });
+
+            // If the check fails, so will the compaction, which reports the error.
+            let shard = ShardSources { handle: Arc::clone(&handle), sources, tombstones: tombstones.clone() };
+            if !is_single || shard.has_outdated_spans(core).unwrap_or(true) {
+                group.ready.push(shard);
+            }
         }
     }
     groups

@@ -8,7 +8,7 @@ use super::sampling::{SHARD, named_span, sample, write};
 use super::*;
 use crate::keys::{self, GenerationId, KeySection};
 use crate::reader::traces::span_batches::TraceLocator;
-use crate::traces::block::convert_outdated;
+use crate::traces::block::is_outdated;
 use crate::traces::block::tests::encode_verbatim;
 use crate::traces::{BlockPredicate, SpanBatch, SpanBlock, sort_spans};
 
@@ -60,49 +60,62 @@ fn compaction_merges_small_generations_without_duplicates() {
     assert_intact(node, &expected);
 }
 
-/// Returns the keys and values of the span blocks in a generation.
-fn stored_blocks(node: &TestNode, window_ms: i64, number: u32) -> Vec<(Vec<u8>, Vec<u8>)> {
-    let prefix = keys::tenant(GenerationId { class: 0, window_ms, number }, SHARD, &Tenant::default());
+fn generation_prefix(window_ms: i64, number: u32) -> Vec<u8> {
+    keys::tenant(GenerationId { class: 0, window_ms, number }, SHARD, &Tenant::default())
+}
+
+/// Returns the span blocks of a generation of the first window.
+fn stored_blocks(node: &TestNode, number: u32) -> Vec<Vec<u8>> {
+    let prefix = generation_prefix(DAY_START_MS, number);
     let [from, to] = [0, u32::MAX].map(|number| keys::block(&prefix, KeySection::Spans, number));
 
     let mut blocks = Vec::new();
-    let visit = &mut |key: &[u8], block: &[u8]| {
-        blocks.push((key.to_vec(), block.to_vec()));
+    let visit = &mut |_: &[u8], block: &[u8]| {
+        blocks.push(block.to_vec());
         Ok::<_, Error>(true)
     };
     node.store().core.rocks.scan(keys::DATA, &from, &to, visit).unwrap();
     blocks
 }
 
+/// Flushes a generation with one span, and replaces its block with what release 0.3.0 stored for the Collector.
+fn flush_verbatim_span(node: &TestNode, trace: u8, (window_ms, number): (i64, u32)) {
+    let mut span = named_span(trace, 1, window_ms);
+    let mut message = span.span.to_vec();
+    put::fixed64(7, span.start_ns, &mut message);
+    put::fixed64(8, span.end_ns, &mut message);
+    span.span = message.into();
+    node.write(SHARD.0, Batch { spans: vec![span.clone()], ..Batch::default() });
+    node.store().flush().unwrap();
+
+    let key = |section| keys::block(&generation_prefix(window_ms, number), section, 0);
+    let mut batch = node.store().core.rocks.batch();
+    batch.put(keys::DATA, &key(KeySection::Spans), &encode_verbatim(&[span]));
+    batch.put(keys::INDEX, &key(KeySection::SpanFilters), &[]);
+    node.store().core.rocks.write(batch, true).unwrap();
+}
+
 #[test]
 fn compaction_converts_verbatim_blocks() {
-    let node = TestNode::new();
-    node.store().store_epoch(SHARD, Epoch(1)).unwrap();
-
     // The two generations of the first window are merged, and that of the second window is copied.
-    let generations = [(DAY_START_MS, 1), (DAY_START_MS, 2), (DAY_START_MS + WINDOW_MS, 1)];
-    for (trace, (window_ms, number)) in (1..).zip(generations) {
-        let mut span = span(trace, 1, window_ms);
-        let mut message = named_span(trace, 1, window_ms).span.to_vec();
-        put::fixed64(7, span.start_ns, &mut message);
-        put::fixed64(8, span.end_ns, &mut message);
-        span.span = message.into();
+    let all_generations = [(DAY_START_MS, 1), (DAY_START_MS, 2), (DAY_START_MS + WINDOW_MS, 1)];
 
-        node.write(SHARD.0, Batch { spans: vec![span.clone()], ..Batch::default() });
-        node.store().flush().unwrap();
+    for (generations, block_count) in [(&all_generations[..], 2), (&all_generations[..1], 1)] {
+        let node = TestNode::new();
+        node.store().store_epoch(SHARD, Epoch(1)).unwrap();
+        (1..).zip(generations).for_each(|(trace, generation)| flush_verbatim_span(&node, trace, *generation));
+        let expected = node.spans();
 
-        let mut batch = node.store().core.rocks.batch();
-        batch.put(keys::DATA, &stored_blocks(&node, window_ms, number)[0].0, &encode_verbatim(&[span]));
-        node.store().core.rocks.write(batch, true).unwrap();
+        let compact = || node.store().compact(LATER_MS, true, &|_| true).unwrap().windows;
+        assert_eq!([compact(), compact()], [1, 0]);
+
+        let blocks = Vec::from_iter((1..9).flat_map(|number| stored_blocks(&node, number)));
+        assert_eq!(
+            Vec::from_iter(blocks.iter().map(|block| is_outdated(block).unwrap())),
+            vec![false; block_count]
+        );
+        assert_intact(node, &expected);
     }
-    let expected = node.spans();
-
-    node.store().compact(LATER_MS, true, &|_| true).unwrap();
-
-    let compacted = Vec::from_iter((1..9).flat_map(|number| stored_blocks(&node, DAY_START_MS, number)));
-    assert_eq!(compacted.len(), 2);
-    assert!(compacted.iter().all(|(_, block)| convert_outdated(block).unwrap().is_none()));
-    assert_intact(node, &expected);
 }
 
 #[test]

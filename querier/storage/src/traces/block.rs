@@ -30,7 +30,7 @@ pub(crate) use rows::{SpanRow, SpanRows};
 pub(crate) use sampling::{RetainedSpans, apply_sampling};
 #[cfg(test)]
 pub(crate) use write::encode;
-pub(crate) use write::{BlockSummary, EncodedBlock, convert_outdated, encode_sampled};
+pub(crate) use write::{BlockSummary, EncodedBlock, convert, encode_sampled, is_outdated};
 
 /// Indicates whether a block's first trace starts in the previous block, and whether its last trace continues
 /// in the next block.

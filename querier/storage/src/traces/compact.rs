@@ -230,11 +230,13 @@ impl CompactionWriter<'_, '_> {
         }
 
         reader.source()?.scan(keys::DATA, &from, &to, &mut |key, block| {
-            let encoded = match block::convert_outdated(block)? {
-                Some(converted) => converted,
-                None => EncodedBlock { block: block.to_vec(), filter: reader.span_filter(key)? },
-            };
-            append(encoded)?;
+            // Older releases wrote no filter for a block that has spans without columns.
+            let filter = reader.span_filter(key)?;
+            append(if filter.is_empty() {
+                block::convert(block)?
+            } else {
+                EncodedBlock { block: block.to_vec(), filter }
+            })?;
             Ok(true)
         })?;
         Ok(BlockRemap::Offset(first_block))

@@ -179,6 +179,17 @@ impl GenerationReader<'_> {
         Ok(filter.map(|filter| filter.to_vec()).unwrap_or_default())
     }
 
+    /// Returns whether a block has an empty Bloom filter, which a compaction would replace.
+    pub(crate) fn has_empty_span_filter(&self) -> Result<bool, Error> {
+        let (from, to) = self.block_range(KeySection::SpanFilters, None);
+        let mut is_found = false;
+        self.scan(keys::INDEX, &from, &to, &mut |_, filter| {
+            is_found = filter.is_empty();
+            Ok(!is_found)
+        })?;
+        Ok(is_found)
+    }
+
     /// Returns the numbers of the blocks whose Bloom filters match. Returns `None` if all blocks must be
     /// read, because the predicate has no attributes or the blocks have no filters.
     pub(crate) fn candidate_blocks(

@@ -6,7 +6,7 @@
 
 use tricord_model::Tenant;
 
-use super::block::{BoundaryFlags, EncodedBlock, SpanRows, convert_outdated};
+use super::block::{BoundaryFlags, EncodedBlock, SpanRows, convert, is_outdated};
 use super::merge::MergedSources;
 use super::sampling_compaction::write_sampled_blocks;
 use super::spans::{TARGET_BLOCK_BYTES, is_unweighted_columnar};
@@ -98,9 +98,7 @@ impl CompactionWriter<'_, '_> {
             if sampling.is_empty() {
                 reader.scan(keys::DATA, &from, &to, &mut |_, block| {
                     if !block.is_empty() {
-                        blocks.push(
-                            convert_outdated(block)?.map_or_else(|| block.to_vec(), |encoded| encoded.block),
-                        );
+                        blocks.push(if is_outdated(block)? { convert(block)?.block } else { block.to_vec() });
                     }
                     Ok(true)
                 })?;

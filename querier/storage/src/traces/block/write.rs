@@ -109,19 +109,21 @@ pub(crate) fn encode_sampled(
     Ok(rows.write(BlockLocation::Disk, &weights).0)
 }
 
-/// Encodes a block again if an older release stored any of its spans without columns. The traces keep their order.
-pub(crate) fn convert_outdated(block: &[u8]) -> Result<Option<EncodedBlock>, Error> {
+/// Returns whether an older release stored any span of a block without columns.
+pub(crate) fn is_outdated(block: &[u8]) -> Result<bool, Error> {
+    Ok(spans::is_legacy(block) || may_have_verbatim_rows(block)?)
+}
+
+/// Encodes a block again, with columns for all spans and with a Bloom filter. The traces keep their order.
+pub(crate) fn convert(block: &[u8]) -> Result<EncodedBlock, Error> {
     if spans::is_legacy(block) {
-        return encode(&spans::decode(block)?, BoundaryFlags::UNKNOWN).map(Some);
-    }
-    if !may_have_verbatim_rows(block)? {
-        return Ok(None);
+        return encode(&spans::decode(block)?, BoundaryFlags::UNKNOWN);
     }
 
     let block = SpanBlock::read(block)?;
     let boundary = block.boundary();
     let weights = HashMap::from_iter(block.traces(block.rows()).iter().map(|trace| (trace.id, trace.weight)));
-    encode_sampled(&block.into_spans()?, boundary, &|id| weights.get(id).copied().unwrap_or(1)).map(Some)
+    encode_sampled(&block.into_spans()?, boundary, &|id| weights.get(id).copied().unwrap_or(1))
 }
 
 impl BlockRows<'_> {
