@@ -164,7 +164,9 @@ pub(crate) fn row_fields(row: &DataRow) -> impl Iterator<Item = Option<&[u8]>> {
 }
 
 pub(crate) fn data_row(encoders: &[ColumnEncoder], row: usize) -> Result<DataRow> {
-    let mut data = BytesMut::new();
+    const TYPICAL_FIELD_BYTES: usize = 48;
+
+    let mut data = BytesMut::with_capacity(encoders.len() * TYPICAL_FIELD_BYTES);
     for encoder in encoders {
         encoder.write_field(row, &mut data)?;
     }

@@ -12,6 +12,7 @@ use tricord_model::TraceId;
 
 use crate::ast::{Attribute, Scope};
 use crate::spans::{AttributeValues, SpanSource};
+pub use filter::ValueTest;
 
 /// The distinct values of a column. It may have duplicates and unused values.
 pub trait Dictionary {
@@ -20,6 +21,14 @@ pub trait Dictionary {
 
     /// Returns the value of a code.
     fn value(&self, code: u32) -> AttributeValues<'_>;
+
+    /// Tests the values of the codes that are marked in `passes`, and unmarks those that fail. This is a method so that
+    /// the loop is compiled for each type of dictionary.
+    fn retain_matching(&self, test: ValueTest<'_>, passes: &mut [bool]) {
+        for (code, passes) in (0..).zip(passes).filter(|(_, is_marked)| **is_marked) {
+            *passes = test.matches(&self.value(code));
+        }
+    }
 }
 
 impl Dictionary for Vec<AttributeValues<'_>> {
@@ -83,6 +92,9 @@ pub trait SpanColumns {
 
     /// Returns each trace that has any of `rows`, with the indexes of its rows in that list.
     fn traces(&self, rows: &[u32]) -> Vec<(TraceId, Range<usize>)>;
+
+    /// Returns those of `rows` that have no parent.
+    fn root_rows(&self, rows: &[u32]) -> Result<Vec<u32>, Self::Error>;
 
     /// Returns the span IDs.
     fn span_ids(&self, rows: &[u32]) -> Vec<[u8; 8]>;

@@ -49,9 +49,15 @@ impl PartialSeries {
             let mut others = other.series.into_iter().peekable();
             let mut merged = Vec::with_capacity(self.series.len() + others.len());
             for (key, mut state) in std::mem::take(&mut self.series) {
-                merged.extend(std::iter::from_fn(|| others.next_if(|(other_key, _)| *other_key < key)));
-                if let Some((_, other_state)) = others.next_if(|(other_key, _)| *other_key == key) {
-                    state.merge(other_state);
+                while let Some(order) = others.peek().map(|(other_key, _)| other_key.cmp(&key)) {
+                    match others.next_if(|_| order.is_le()) {
+                        Some(other) if order.is_lt() => merged.push(other),
+                        Some((_, other_state)) => state.merge(other_state),
+                        None => {}
+                    }
+                    if order.is_ge() {
+                        break;
+                    }
                 }
                 merged.push((key, state));
             }

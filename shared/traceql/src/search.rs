@@ -18,7 +18,6 @@ pub struct SpansetPipeline {
     steps: Vec<PipelineStep>,
     /// A span-local condition that at least one span of every matching trace satisfies.
     required_filter: Option<SpanFilter>,
-    /// Whether the pipeline selects exactly the spans that pass `required_filter`.
     is_span_local: bool,
 }
 
@@ -66,13 +65,19 @@ impl SpansetPipeline {
         self.required_filter.as_ref()
     }
 
+    /// Returns whether the pipeline selects exactly the spans that pass [`SpansetPipeline::required_filter`].
+    #[must_use]
+    pub fn is_span_local(&self) -> bool {
+        self.is_span_local
+    }
+
     /// Returns a superset of the rows that the pipeline selects, so that it need not run on the traces without any.
-    /// `rows` has all rows of some traces that pass the required filter. The result is valid for those that are complete.
+    /// `rows` has all rows of some traces. The result is valid for those that are complete.
     ///
     /// # Errors
     /// Fails if a column cannot be read.
     pub fn narrow_rows<C: SpanColumns>(&self, columns: &C, rows: Vec<u32>) -> Result<Vec<u32>, C::Error> {
-        if self.is_span_local { Ok(rows) } else { narrow_by_steps(&self.steps, columns, rows) }
+        narrow_by_steps(&self.steps, columns, rows)
     }
 
     /// Runs the pipeline on a trace. The returned spansets are never empty.

@@ -112,7 +112,9 @@ impl ColumnEncoder {
             BaseType::Bytea => write!(out, "\\x{}", hex::encode(values.as_binary::<i32>().value(index))),
             BaseType::Int2 => write!(out, "{}", values.as_primitive::<Int16Type>().value(index)),
             BaseType::Int4 => write!(out, "{}", values.as_primitive::<Int32Type>().value(index)),
-            BaseType::Int8 => write!(out, "{}", values.as_primitive::<Int64Type>().value(index)),
+            BaseType::Int8 => {
+                out.write_str(itoa::Buffer::new().format(values.as_primitive::<Int64Type>().value(index)))
+            }
             BaseType::Oid => write!(out, "{}", values.as_primitive::<UInt32Type>().value(index)),
             BaseType::Float4 => out.write_str(&real_text(values.as_primitive::<Float32Type>().value(index))),
             BaseType::Float8 => out.write_str(&float_text(values.as_primitive::<Float64Type>().value(index))),

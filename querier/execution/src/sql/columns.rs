@@ -42,9 +42,18 @@ pub(super) fn text_array<T: AsRef<str>>(values: impl Iterator<Item = Option<T>>)
 /// Builds a string column from dictionary codes, which must be below `code_count`. Calls `value` once for each
 /// code that occurs.
 pub(super) fn dictionary_array<T: AsRef<str>>(
-    mut codes: Vec<u32>,
+    codes: Vec<u32>,
     code_count: usize,
     mut value: impl FnMut(usize) -> Option<T>,
+) -> Result<ArrayRef, Error> {
+    build_dictionary(codes, code_count, |code, values| values.append_option(value(code)))
+}
+
+/// Like [`dictionary_array`], but `append` adds the value of a code itself.
+pub(super) fn build_dictionary(
+    mut codes: Vec<u32>,
+    code_count: usize,
+    mut append: impl FnMut(usize, &mut StringViewBuilder),
 ) -> Result<ArrayRef, Error> {
     const UNUSED: u32 = u32::MAX;
 
@@ -54,7 +63,7 @@ pub(super) fn dictionary_array<T: AsRef<str>>(
     for code in &mut codes {
         let index = &mut indexes[*code as usize];
         if *index == UNUSED {
-            values.append_option(value(*code as usize));
+            append(*code as usize, &mut values);
             *index = next_index;
             next_index += 1;
         }

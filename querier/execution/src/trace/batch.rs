@@ -1,15 +1,16 @@
 //! A batch of spans from a scan. Queries select its spans with ascending lists of rows.
 
 use std::ops::Range;
+use std::slice::from_ref;
 
 use tricord_model::row_list::retain_by;
 use tricord_model::{SpanRecord, TraceId};
 use tricord_storage as storage;
 use tricord_storage::traces::{SpanBatch, SpanBlock, SpanRollup, TraceRun, sort_spans};
 use tricord_traceql::SpanFilter;
-use tricord_traceql::spans::SpanSource;
+use tricord_traceql::spans::{SpanHeader, SpanSource, find_root};
 
-use super::projection::{ProjectedSpans, Projection};
+use super::projection::{ProjectedSpans, Projection, span_headers};
 use super::records::RecordSpans;
 
 /// A batch of spans that are stored together.
@@ -19,6 +20,27 @@ pub(super) enum ScanBatch<'a> {
     Block(Box<SpanBlock<'a>>),
     /// Span counts without rows. Returned only if the predicate permits rollups.
     Rollup(&'a SpanRollup),
+}
+
+/// The properties of the spans that a trace has in one batch.
+#[derive(Clone, Copy, Default)]
+pub(super) struct TraceOutline {
+    pub(super) start_ns: u64,
+    pub(super) end_ns: u64,
+    pub(super) has_root: bool,
+    /// The row of the span that gives the trace its root name and root service.
+    pub(super) naming_row: Option<u32>,
+}
+
+impl TraceOutline {
+    fn new(rows: &[u32], headers: &[SpanHeader]) -> Self {
+        Self {
+            start_ns: headers.iter().map(|header| header.start_ns).min().unwrap_or(0),
+            end_ns: headers.iter().map(|header| header.end_ns).max().unwrap_or(0),
+            has_root: headers.iter().any(|header| header.parent_id == [0; 8]),
+            naming_row: find_root(headers).map(|index| rows[index]),
+        }
+    }
 }
 
 impl<'a> From<SpanBatch<'a>> for ScanBatch<'a> {
@@ -126,6 +148,24 @@ impl<'a> ScanBatch<'a> {
             Some(block) => block.trace_rows(&Vec::from_iter(traces.iter().map(|trace| trace.position))),
             None => traces.iter().flat_map(|trace| self.record_rows(trace.id)).collect(),
         }
+    }
+
+    /// Returns the outline of each of `traces`.
+    pub(super) fn outlines(&self, traces: &[TraceRun]) -> Result<Vec<TraceOutline>, storage::Error> {
+        let Some(block) = self.block() else {
+            let outline = |trace: &TraceRun| {
+                let rows = Vec::from_iter(self.record_rows(trace.id));
+                TraceOutline::new(
+                    &rows,
+                    &self.map_records(&rows, |span| RecordSpans(from_ref(span)).header(0)),
+                )
+            };
+            return Ok(traces.iter().map(outline).collect());
+        };
+
+        let outlines = block
+            .summarize_traces("outline", |rows, headers| TraceOutline::new(rows, &span_headers(headers)))?;
+        Ok(traces.iter().map(|trace| outlines[trace.position as usize]).collect())
     }
 
     fn record_rows(&self, id: TraceId) -> Range<u32> {

@@ -9,11 +9,11 @@ use tricord_storage as storage;
 use tricord_storage::traces::{AttributeScope, CellValue, ColumnId, SpanBlock, SpanColumn, TraceRun};
 use tricord_traceql::ast::{Attribute, Intrinsic, Scope};
 use tricord_traceql::columns::{Dictionary, DictionaryColumn, MemberRows, SpanColumns};
-use tricord_traceql::spans::{AttributeValues, SERVICE_NAME, SpanSource, find_root};
+use tricord_traceql::spans::{AttributeValues, SERVICE_NAME, SpanSource};
 use tricord_traceql::value::{Kind, Status, Value};
 
-use super::batch::ScanBatch;
-use super::projection::{ProjectedSpans, span_headers};
+use super::batch::{ScanBatch, TraceOutline};
+use super::projection::ProjectedSpans;
 use super::records::{
     RecordSpans, decode_any_value, parent_id, span_id_value, time_since_start, to_int, trace_id_value,
 };
@@ -21,13 +21,14 @@ use super::records::{
 type CellConverter = fn(CellValue<'_>) -> AttributeValues<'_>;
 
 /// The dictionary of a stored column.
-struct StoredDictionary(Arc<SpanColumn>, CellConverter);
+struct StoredDictionary<F>(Arc<SpanColumn>, F);
 
-impl Dictionary for StoredDictionary {
+impl<F: Fn(CellValue<'_>) -> AttributeValues<'_>> Dictionary for StoredDictionary<F> {
     fn value_count(&self) -> usize {
         self.0.value_count()
     }
 
+    #[inline]
     fn value(&self, code: u32) -> AttributeValues<'_> {
         self.1(self.0.value(code))
     }
@@ -70,6 +71,11 @@ fn plain_column<T: Copy + 'static>(values: Vec<T>, convert: fn(T) -> Value<'stat
     }
 }
 
+fn text_value(cell: CellValue<'_>) -> AttributeValues<'_> {
+    Value::text(cell.text()).into()
+}
+
+#[inline]
 fn attribute_value(cell: CellValue<'_>) -> AttributeValues<'_> {
     match cell {
         CellValue::Absent => AttributeValues::default(),
@@ -94,7 +100,7 @@ pub(super) fn stored_scope(scope: Scope) -> AttributeScope {
 
 /// Returns the column that has the values of an attribute, if there is exactly one.
 fn stored_column(attribute: &Attribute) -> Option<(ColumnId<'_>, CellConverter)> {
-    let text: CellConverter = |cell| Value::text(cell.text()).into();
+    let text: CellConverter = text_value;
     let field = match attribute {
         Attribute::Intrinsic(field) => field,
         Attribute::Named(Scope::Resource, key) if key == SERVICE_NAME => {
@@ -161,67 +167,32 @@ fn event_offsets(block: &SpanBlock<'_>, events: &[u32]) -> Result<Vec<i64>, stor
     Ok(offsets.map(|(code, start_ns)| time_since_start(times.value(code).number(), start_ns)).collect())
 }
 
-/// The traces that have any row of a list, with all of their own rows.
-struct WholeTraces<'b> {
-    block: &'b SpanBlock<'b>,
-    /// Their parts of the list.
-    listed: Vec<TraceRun>,
-    rows: Vec<u32>,
-}
-
-impl<'b> WholeTraces<'b> {
-    fn new(block: &'b SpanBlock<'b>, rows: &[u32]) -> Self {
-        let listed = block.traces(rows);
-        let rows = block.trace_rows(&Vec::from_iter(listed.iter().map(|trace| trace.position)));
-        Self { block, listed, rows }
-    }
-
-    /// Returns the duration of each trace.
-    fn durations(&self) -> Result<Vec<i64>, storage::Error> {
-        let starts = self.block.start_times(&self.rows)?;
-        let durations = self.block.durations(&self.rows)?;
-
-        let duration = |TraceRun { indexes, .. }| {
-            let start_ns = starts[indexes.clone()].iter().copied().min().unwrap_or(0);
-            let ends = indexes.clone().map(|index| (starts[index] + durations[index], durations[index]));
-            let end_ns = match ends.max() {
-                Some((end_ns, 1..)) => end_ns,
-                // A span without a duration may have ended before it started.
-                _ => self
-                    .block
-                    .headers(&self.rows[indexes])
-                    .iter()
-                    .map(|header| header.end_ns)
-                    .max()
-                    .unwrap_or(0),
-            };
-            to_int(end_ns.saturating_sub(start_ns))
-        };
-        Ok(self.block.traces(&self.rows).into_iter().map(duration).collect())
-    }
-
-    /// Returns for each trace the code that its root has in `column`, or 0 if it has no root.
-    fn root_codes(&self, column: &SpanColumn) -> Vec<u32> {
-        let parents = self.block.parent_ids(&self.rows);
-        let codes = column.codes(&self.rows);
-
-        let root_code = |TraceRun { indexes, .. }| {
-            let mut roots = indexes.clone().filter(|index| parents[*index] == [0; 8]);
-            let root = roots.next().filter(|_| roots.next().is_none()).or_else(|| {
-                find_root(&span_headers(self.block, &self.rows[indexes.clone()]))
-                    .map(|root| indexes.start + root)
-            });
-            root.map_or(0, |index| codes[index])
-        };
-        self.block.traces(&self.rows).into_iter().map(root_code).collect()
-    }
-}
-
 /// Turns a column with one row for each of `traces` into a column of their rows.
 fn repeat_for_rows(traces: &[TraceRun], column: DictionaryColumn) -> DictionaryColumn {
     let mut codes = Vec::with_capacity(traces.last().map_or(0, |trace| trace.indexes.end));
     traces.iter().zip(column.codes).for_each(|(trace, code)| codes.resize(trace.indexes.end, code));
     DictionaryColumn { codes, ..column }
+}
+
+/// Returns for each of `rows` the string that the root of its trace has in `column`.
+fn root_column(
+    batch: &ScanBatch<'_>,
+    column: Arc<SpanColumn>,
+    rows: &[u32],
+) -> Result<DictionaryColumn, storage::Error> {
+    let traces = batch.trace_runs(rows);
+    let outlines = batch.outlines(&traces)?;
+    let mut root_codes =
+        column.codes(&Vec::from_iter(outlines.iter().filter_map(|outline| outline.naming_row))).into_iter();
+
+    let codes = outlines
+        .iter()
+        .map(|outline| outline.naming_row.and_then(|_| root_codes.next()).unwrap_or(0))
+        .collect();
+    Ok(repeat_for_rows(
+        &traces,
+        DictionaryColumn { codes, dictionary: Box::new(StoredDictionary(column, text_value)) },
+    ))
 }
 
 impl SpanColumns for ScanBatch<'_> {
@@ -236,10 +207,13 @@ impl SpanColumns for ScanBatch<'_> {
         if let Some((id, convert)) = stored_column(attribute) {
             let column = block.column(id)?;
             let codes = column.codes(rows);
-            return Ok(Some(DictionaryColumn {
-                codes,
-                dictionary: Box::new(StoredDictionary(column, convert)),
-            }));
+
+            // Attributes have the largest dictionaries, so their conversion is inlined.
+            let dictionary: Box<dyn Dictionary> = match id {
+                ColumnId::Attribute(..) => Box::new(StoredDictionary(column, attribute_value)),
+                _ => Box::new(StoredDictionary(column, convert)),
+            };
+            return Ok(Some(DictionaryColumn { codes, dictionary }));
         }
 
         let field = match attribute {
@@ -262,20 +236,14 @@ impl SpanColumns for ScanBatch<'_> {
                 repeat_for_rows(&traces, plain_column(ids, |id: TraceId| trace_id_value(&id.0)))
             }
             Intrinsic::TraceDuration => {
-                let traces = WholeTraces::new(block, rows);
-                repeat_for_rows(&traces.listed, plain_column(traces.durations()?, Value::Duration))
+                let traces = block.traces(rows);
+                let duration = |outline: TraceOutline| {
+                    Value::Duration(to_int(outline.end_ns.saturating_sub(outline.start_ns)))
+                };
+                repeat_for_rows(&traces, plain_column(self.outlines(&traces)?, duration))
             }
-            Intrinsic::RootName | Intrinsic::RootService => {
-                let column = block.column(if field == Intrinsic::RootName {
-                    ColumnId::Name
-                } else {
-                    ColumnId::Service
-                })?;
-                let traces = WholeTraces::new(block, rows);
-                let codes = traces.root_codes(&column);
-                let dictionary = Box::new(StoredDictionary(column, |cell| Value::text(cell.text()).into()));
-                repeat_for_rows(&traces.listed, DictionaryColumn { codes, dictionary })
-            }
+            Intrinsic::RootName => root_column(self, block.column(ColumnId::Name)?, rows)?,
+            Intrinsic::RootService => root_column(self, block.column(ColumnId::Service)?, rows)?,
             _ => return Ok(None),
         }))
     }
@@ -321,6 +289,12 @@ impl SpanColumns for ScanBatch<'_> {
 
     fn traces(&self, rows: &[u32]) -> Vec<(TraceId, Range<usize>)> {
         self.trace_runs(rows).into_iter().map(|trace| (trace.id, trace.indexes)).collect()
+    }
+
+    fn root_rows(&self, rows: &[u32]) -> Result<Vec<u32>, storage::Error> {
+        let is_root = |row: &u32| parent_id(&self.records()[*row as usize]) == [0; 8];
+        self.block()
+            .map_or_else(|| Ok(rows.iter().copied().filter(is_root).collect()), |block| block.root_rows(rows))
     }
 
     fn span_ids(&self, rows: &[u32]) -> Vec<[u8; 8]> {

@@ -6,7 +6,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use foldhash::HashSet;
 use tricord_fragment::trace::TraceqlValues;
-use tricord_model::row_list::retain_by;
 use tricord_storage as storage;
 use tricord_storage::traces::AttributeScope;
 use tricord_traceql::SpanFilter;
@@ -112,8 +111,7 @@ impl ListScan<'_> {
 
             let mut rows = batch.matching_rows(self.filter, self.range)?;
             if roots_only {
-                let parents = batch.parent_ids(&rows);
-                retain_by(&mut rows, &parents, |parent| parent == [0; 8]);
+                rows = batch.root_rows(&rows)?;
             }
 
             let members = attribute.of_many().map(|scope| batch.members(scope, &rows)).transpose()?;

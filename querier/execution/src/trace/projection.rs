@@ -5,7 +5,7 @@ use std::ops::Range;
 
 use tricord_model::{TraceId, span_weight};
 use tricord_storage as storage;
-use tricord_storage::traces::{ColumnId, SpanBlock};
+use tricord_storage::traces::ColumnId;
 use tricord_traceql::ast::{Attribute, Intrinsic, Scope};
 use tricord_traceql::columns::{DictionaryColumn, SpanColumns};
 use tricord_traceql::spans::{AttributeValues, SpanHeader, SpanSource, service_name};
@@ -41,16 +41,16 @@ fn needs_column(attribute: &Attribute) -> bool {
     !is_in_header && !attribute.is_of_trace()
 }
 
-/// Returns the headers of `rows` without `is_server`, which requires the kind column.
-pub(super) fn span_headers(block: &SpanBlock<'_>, rows: &[u32]) -> Vec<SpanHeader> {
-    let convert = |storage::traces::SpanHeader { id, parent, start_ns, end_ns, .. }| SpanHeader {
+/// Converts headers without `is_server`, which requires the kind column.
+pub(super) fn span_headers(headers: &[storage::traces::SpanHeader]) -> Vec<SpanHeader> {
+    let convert = |&storage::traces::SpanHeader { id, parent, start_ns, end_ns, .. }| SpanHeader {
         id,
         parent_id: parent.unwrap_or_default(),
         is_server: false,
         start_ns,
         end_ns,
     };
-    block.headers(rows).into_iter().map(convert).collect()
+    headers.iter().map(convert).collect()
 }
 
 /// Spans that have only some of their attributes. Their weights require the trace state.
@@ -75,7 +75,7 @@ impl<'q> ProjectedSpans<'q> {
         let Some(block) = batch.block() else { return Ok(None) };
         let mut spans = Self {
             order: (0..rows.len() as u32).collect(),
-            headers: span_headers(block, rows),
+            headers: span_headers(&block.headers(rows)),
             ..Self::default()
         };
         block.traces(rows).into_iter().for_each(|trace| spans.trace_ids.resize(trace.indexes.end, trace.id));

@@ -20,15 +20,14 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use parking_lot::Mutex;
 use tricord_fragment::QueryLimits;
 use tricord_fragment::trace::TraceSummary;
-use tricord_model::{ShardId, SpanRecord, TraceId};
+use tricord_model::{ShardId, SpanRecord};
 use tricord_storage as storage;
-use tricord_storage::traces::LongTraces;
 pub(super) use tricord_storage::traces::TRACE_REACH_NS;
-use tricord_traceql::columns::SpanColumns as _;
+use tricord_storage::traces::{LongTraces, TraceRun};
 use tricord_wire::ErrorKind;
 
 use super::super::Error;
-use super::batch::ScanBatch;
+use super::batch::{ScanBatch, TraceOutline};
 use super::large_traces::assemble_trace;
 use super::span_reader::{IsTraceCompleteFn, LookupRange, SpanReader};
 pub(super) use conditions::ConditionMatcher;
@@ -79,26 +78,11 @@ pub(crate) struct TraceSearch {
     scanned_spans: AtomicU64,
 }
 
-/// The traces that have a span which may match in the current block.
-#[derive(Default)]
-struct Candidates {
-    /// Newest first.
-    traces: Vec<Candidate>,
-    /// The rows that the matcher selected.
-    selected_rows: Vec<u32>,
-    /// All rows of the traces.
-    rows: Vec<u32>,
-}
-
+/// A trace that has a span which may match in the current block.
 struct Candidate {
-    id: TraceId,
-    /// The earliest start of its rows.
-    start_ns: u64,
-    /// Its part of [`Candidates::selected_rows`].
-    selected_indexes: Range<usize>,
-    /// Its part of [`Candidates::rows`].
-    indexes: Range<usize>,
-    has_root: bool,
+    /// Its part of the rows that the matcher selected.
+    trace: TraceRun,
+    outline: TraceOutline,
     /// Whether it can match without spans from other batches.
     may_match: bool,
 }
@@ -187,13 +171,14 @@ impl TraceSearch {
         long_traces: &LongTraces,
         is_complete: IsTraceCompleteFn<'_>,
     ) -> Result<(), storage::Error> {
-        let Candidates { traces, selected_rows, rows } = self.find_candidates(batch)?;
+        let rows = self.matcher.select_rows(batch)?;
 
-        for Candidate { id, start_ns, selected_indexes, indexes, has_root, may_match } in traces {
+        for Candidate { trace, outline, may_match } in self.find_candidates(batch, &rows)? {
+            let (id, TraceOutline { start_ns, has_root, .. }) = (trace.id, outline);
             if !self.could_include(start_ns) || self.cancelled.load(Ordering::Relaxed) {
                 break;
             }
-            let Some(matches) = self.matcher.match_rows(batch, &selected_rows[selected_indexes])? else {
+            let Some(matches) = self.matcher.match_rows(batch, &rows[trace.indexes.clone()])? else {
                 continue;
             };
 
@@ -209,7 +194,8 @@ impl TraceSearch {
             } else if !may_match {
                 continue;
             } else if self.matcher.needs_evaluation() {
-                let summary = batch.with_trace(Some(self.matcher.projection()), &rows[indexes], |spans| {
+                let trace_rows = batch.trace_rows(&[trace]);
+                let summary = batch.with_trace(Some(self.matcher.projection()), &trace_rows, |spans| {
                     self.matcher.evaluate(&id, spans, matches)
                 })?;
                 summary.into_iter().for_each(|trace| self.add(trace));
@@ -224,41 +210,30 @@ impl TraceSearch {
         Ok(())
     }
 
-    /// Returns the candidates of a batch that could still enter the result.
-    fn find_candidates(&self, batch: &ScanBatch<'_>) -> Result<Candidates, storage::Error> {
-        let selected_rows = self.matcher.select_rows(batch)?;
-        if selected_rows.is_empty() {
-            return Ok(Candidates::default());
+    /// Returns the candidates of a batch that could still enter the result, newest first.
+    fn find_candidates(&self, batch: &ScanBatch<'_>, rows: &[u32]) -> Result<Vec<Candidate>, storage::Error> {
+        if rows.is_empty() {
+            return Ok(Vec::new());
         }
 
-        let selected = batch.trace_runs(&selected_rows);
-        let rows = batch.trace_rows(&selected);
-        let start_times = batch.start_ns(&rows)?;
-        let parents = batch.parent_ids(&rows);
-        let narrowed = self.matcher.narrow_rows(batch, rows.clone())?;
-        let mut narrowed = narrowed.as_slice();
+        let traces = batch.trace_runs(rows);
+        let outlines = batch.outlines(&traces)?;
+        let mut narrowed =
+            self.matcher.narrow_traces(batch, &traces)?.map(|traces| traces.into_iter().peekable());
 
-        let mut traces = Vec::new();
-        for (selected, whole) in selected.into_iter().zip(batch.trace_runs(&rows)) {
-            let indexes = whole.indexes;
-            let narrowed_count = narrowed.iter().take_while(|row| **row <= rows[indexes.end - 1]).count();
-            narrowed = &narrowed[narrowed_count..];
-
-            let start_ns = start_times[indexes.clone()].iter().copied().min().unwrap_or(0);
-            if self.could_include(start_ns) {
-                traces.push(Candidate {
-                    id: whole.id,
-                    start_ns,
-                    selected_indexes: selected.indexes,
-                    has_root: parents[indexes.clone()].contains(&[0; 8]),
-                    indexes,
-                    may_match: narrowed_count > 0,
-                });
+        let mut candidates = Vec::with_capacity(traces.len());
+        for (trace, outline) in traces.into_iter().zip(outlines) {
+            let may_match = narrowed
+                .as_mut()
+                .is_none_or(|narrowed| narrowed.next_if(|other| other.id == trace.id).is_some());
+            if self.could_include(outline.start_ns) {
+                candidates.push(Candidate { trace, outline, may_match });
             }
         }
 
-        traces.sort_unstable_by_key(|candidate| (Reverse(candidate.start_ns), candidate.id));
-        Ok(Candidates { traces, selected_rows, rows })
+        candidates
+            .sort_unstable_by_key(|candidate| (Reverse(candidate.outline.start_ns), candidate.trace.id));
+        Ok(candidates)
     }
 
     fn defer(&self, source: &dyn SpanReader, trace: DeferredTrace) -> Result<(), storage::Error> {

@@ -2,7 +2,7 @@
 
 use tricord_fragment::trace::{MatchedSpan, SpanSet, TraceSummary, TraceqlSearch};
 use tricord_model::TraceId;
-use tricord_storage as storage;
+use tricord_storage::{self as storage, traces::TraceRun};
 use tricord_traceql::SpanFilter;
 use tricord_traceql::ast::{Attribute, Body, Intrinsic, Stage};
 use tricord_traceql::referenced_attributes::stage_attributes;
@@ -52,8 +52,15 @@ impl TraceMatcher for TraceqlMatcher {
         &self.projection
     }
 
-    fn narrow_rows(&self, batch: &ScanBatch<'_>, rows: Vec<u32>) -> Result<Vec<u32>, storage::Error> {
-        self.pipeline.narrow_rows(batch, rows)
+    fn narrow_traces(
+        &self,
+        batch: &ScanBatch<'_>,
+        traces: &[TraceRun],
+    ) -> Result<Option<Vec<TraceRun>>, storage::Error> {
+        if self.pipeline.is_span_local() {
+            return Ok(None);
+        }
+        Ok(Some(batch.trace_runs(&self.pipeline.narrow_rows(batch, batch.trace_rows(traces))?)))
     }
 
     fn can_match_outside_range(&self) -> bool {

@@ -3,6 +3,7 @@
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 
+use tricord_model::AnchoredPattern;
 use tricord_model::row_list::{retain_by, subtract, union};
 
 use super::{DictionaryColumn, SpanColumns};
@@ -63,7 +64,7 @@ fn select_rows<C: SpanColumns>(
 
     match (attributes.as_slice(), node) {
         ([], _) if needs_only_values => {
-            rows.truncate(rows.len() * usize::from(matches_value(node, &Value::Nil.into())))
+            rows.truncate(rows.len() * usize::from(ValueTest::new(node).matches(&Value::Nil.into())))
         }
         ([Attribute::Intrinsic(Intrinsic::Duration)], _) if needs_only_values => {
             let durations = columns.durations(&rows)?;
@@ -83,16 +84,19 @@ fn select_rows<C: SpanColumns>(
         ([attribute], _) if needs_only_values && let Some(column) = columns.column(attribute, &rows)? => {
             retain_by_dictionary(node, &mut rows, &column);
         }
-        (_, FilterNode::IsRoot) => {
-            let parents = columns.parent_ids(&rows);
-            retain_by(&mut rows, &parents, |parent| parent == [0; 8]);
-        }
+        (_, FilterNode::IsRoot) => return columns.root_rows(&rows),
         (_, FilterNode::And(operands)) => {
             return operands.iter().try_fold(rows, |rows, operand| select_rows(operand, columns, rows));
         }
         (_, FilterNode::Or(operands)) => return select_any(operands, columns, rows),
         (_, FilterNode::SameMember(scope, operands)) => {
             return select_by_members(node, (*scope, operands), columns, rows);
+        }
+        (_, FilterNode::Binary(op, left, right)) if op.comparison().is_some() => {
+            for operand in [left, right] {
+                retain_with_value(operand, &mut rows, columns)?;
+            }
+            retain_by_span(node, &mut rows, columns)?;
         }
         _ => retain_by_span(node, &mut rows, columns)?,
     }
@@ -164,6 +168,21 @@ fn select_by_members<C: SpanColumns>(
     Ok(rows)
 }
 
+/// If an operand of a comparison is a named attribute, removes the rows that lack it. No comparison holds for them.
+fn retain_with_value<C: SpanColumns>(
+    operand: &FilterNode,
+    rows: &mut Vec<u32>,
+    columns: &C,
+) -> Result<(), C::Error> {
+    if let FilterNode::Attribute(attribute @ Attribute::Named(..)) = operand
+        && attribute.of_many().is_none()
+        && let Some(column) = columns.column(attribute, rows)?
+    {
+        retain_by(rows, &column.codes, |code| !column.dictionary.value(code).items.is_empty());
+    }
+    Ok(())
+}
+
 /// Evaluates a condition row by row, on the columns that it names. Keeps all rows if it depends on other spans.
 fn retain_by_span<C: SpanColumns>(
     node: &FilterNode,
@@ -191,16 +210,13 @@ fn retain_by_number(
     numbers: &[i64],
     to_value: fn(i64) -> Value<'static>,
 ) {
-    if let FilterNode::Binary(op, left, right) = node
-        && let FilterNode::Attribute(_) = **left
-        && let FilterNode::Value(Value::Duration(literal) | Value::Int(literal)) = **right
-        && let Some(comparison) = op.comparison()
-    {
-        let orders = [Ordering::Less, Ordering::Equal, Ordering::Greater];
-        let passes = orders.map(|order| comparison.holds(&order, &Ordering::Equal));
-        return retain_by(rows, numbers, |number| passes[(number.cmp(&literal) as i8 + 1) as usize]);
+    let test = ValueTest::new(node);
+    match test.shortcut {
+        Shortcut::Integer(literal, passes) => {
+            retain_by(rows, numbers, |number| passes[(number.cmp(&literal) as i8 + 1) as usize]);
+        }
+        _ => retain_by(rows, numbers, |number| test.matches(&to_value(number).into())),
     }
-    retain_by(rows, numbers, |number| matches_value(node, &to_value(number).into()));
 }
 
 fn retain_by_dictionary(node: &FilterNode, rows: &mut Vec<u32>, column: &DictionaryColumn) {
@@ -224,26 +240,73 @@ fn test_dictionary(node: &FilterNode, column: &DictionaryColumn) -> Vec<bool> {
         column.codes.iter().for_each(|code| passes[*code as usize] = true);
     }
 
-    for (code, passes) in (0..).zip(&mut passes).filter(|(_, is_used)| **is_used) {
-        *passes = matches_value(node, &column.dictionary.value(code));
-    }
+    column.dictionary.retain_matching(ValueTest::new(node), &mut passes);
     passes
 }
 
-/// Evaluates a condition in which every attribute has `values`.
-#[inline]
-fn matches_value(node: &FilterNode, values: &AttributeValues<'_>) -> bool {
-    match (node, values.items.as_slice()) {
-        (FilterNode::Binary(op, left, right), [value])
-            if let (FilterNode::Attribute(_), FilterNode::Value(literal)) = (&**left, &**right) =>
-        {
-            value.holds(*op, literal)
+/// A condition on one attribute.
+#[derive(Clone, Copy)]
+pub struct ValueTest<'a> {
+    node: &'a FilterNode,
+    shortcut: Shortcut<'a>,
+}
+
+/// The most common forms of a condition, which need no interpreter.
+#[derive(Clone, Copy)]
+enum Shortcut<'a> {
+    None,
+    /// The literal, and the result for a value that is less, equal or greater.
+    Integer(i64, [bool; 3]),
+    Comparison(Op, &'a Value<'static>),
+    /// The pattern, and whether the condition is negated.
+    Regex(&'a AnchoredPattern, bool),
+}
+
+impl<'a> ValueTest<'a> {
+    fn new(node: &'a FilterNode) -> Self {
+        let shortcut = match node {
+            FilterNode::Binary(op, left, right) => match (&**left, &**right, op.comparison()) {
+                (
+                    FilterNode::Attribute(_),
+                    FilterNode::Value(Value::Duration(literal) | Value::Int(literal)),
+                    Some(comparison),
+                ) => {
+                    let orders = [Ordering::Less, Ordering::Equal, Ordering::Greater];
+                    Shortcut::Integer(
+                        *literal,
+                        orders.map(|order| comparison.holds(&order, &Ordering::Equal)),
+                    )
+                }
+                (FilterNode::Attribute(_), FilterNode::Value(literal), Some(_)) => {
+                    Shortcut::Comparison(*op, literal)
+                }
+                _ => Shortcut::None,
+            },
+            FilterNode::Regex(operand, regex, is_negated)
+                if matches!(**operand, FilterNode::Attribute(_)) =>
+            {
+                Shortcut::Regex(regex, *is_negated)
+            }
+            _ => Shortcut::None,
+        };
+        Self { node, shortcut }
+    }
+
+    /// Evaluates the condition for a span whose attribute has `values`.
+    #[inline]
+    pub(super) fn matches(&self, values: &AttributeValues<'_>) -> bool {
+        match (self.shortcut, values.items.as_slice()) {
+            (Shortcut::Integer(literal, passes), [Value::Int(number) | Value::Duration(number)]) => {
+                passes[(number.cmp(&literal) as i8 + 1) as usize]
+            }
+            (Shortcut::Comparison(op, literal), [value]) => value.holds(op, literal),
+            (Shortcut::Regex(regex, is_negated), [Value::Text(text)]) => regex.is_match(text) != is_negated,
+            _ => self.interpret(values),
         }
-        (FilterNode::Regex(operand, regex, is_negated), [Value::Text(text)])
-            if matches!(**operand, FilterNode::Attribute(_)) =>
-        {
-            regex.is_match(text) != *is_negated
-        }
-        _ => EvalContext::with_all_attributes(&SingleValueSpan(values)).matches(node),
+    }
+
+    #[inline(never)]
+    fn interpret(&self, values: &AttributeValues<'_>) -> bool {
+        EvalContext::with_all_attributes(&SingleValueSpan(values)).matches(self.node)
     }
 }

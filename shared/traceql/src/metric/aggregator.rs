@@ -54,6 +54,8 @@ pub struct SpanAggregator {
     bucket_slots: BucketSlots,
     states: Vec<SeriesState>,
     exemplar_sampler: ExemplarSampler,
+    /// For each time slice, an upper bound of [`ExemplarSampler::max_hash`] that is faster to look up.
+    max_exemplar_hashes: Vec<u64>,
     memory_bytes: usize,
     /// Factor applied to the weight of the spans currently being added.
     multiplier: u32,
@@ -120,6 +122,7 @@ impl SpanAggregator {
             bucket_slots: BucketSlots::default(),
             states: Vec::new(),
             exemplar_sampler: ExemplarSampler::default(),
+            max_exemplar_hashes: Vec::new(),
             memory_bytes: 0,
             multiplier: 1,
         }

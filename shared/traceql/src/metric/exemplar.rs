@@ -59,6 +59,12 @@ impl ExemplarSampler {
         }
     }
 
+    /// Returns the highest hash that a slice still accepts.
+    pub(super) fn max_hash(&self, slice: u64) -> u64 {
+        let hashes = self.slices.get(&slice).and_then(|kept| kept.keys().nth(EXEMPLARS_PER_SLICE - 1));
+        hashes.copied().unwrap_or(u64::MAX)
+    }
+
     /// Returns whether `offer` may keep this span.
     pub(super) fn may_keep(&self, slice: u64, hash: u64, time_ns: i64) -> bool {
         self.slices.get(&slice).is_none_or(|kept_exemplars| match kept_exemplars.get(&hash) {

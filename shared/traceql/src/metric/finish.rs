@@ -198,12 +198,16 @@ fn sorted_cells(buckets: &BucketCounts, points: usize) -> Vec<BucketCell> {
 /// has the most frequent values and the number of spans with that attribute.
 fn finish_compare(compare: &Compare, points: usize, partial: PartialSeries) -> Vec<TimeSeries> {
     type ValueCounts = Vec<(Value<'static>, StepCounts)>;
-    let mut attributes: BTreeMap<(i64, String), ValueCounts> = BTreeMap::new();
+    // The keys are sorted, so the values of an attribute are adjacent.
+    let mut attributes: Vec<((i64, String), ValueCounts)> = Vec::new();
     for (key, state) in partial.series {
         if let (Ok([Value::Int(side), Value::Text(name), value]), SeriesState::Counts(counts)) =
             (<[Value<'static>; 3]>::try_from(key), state)
         {
-            attributes.entry((side, name.into_owned())).or_default().push((value, counts));
+            match attributes.last_mut() {
+                Some((last, values)) if last.0 == side && last.1 == name => values.push((value, counts)),
+                _ => attributes.push(((side, name.into_owned()), vec![(value, counts)])),
+            }
         }
     }
     let mut results = Vec::new();

@@ -23,7 +23,11 @@ pub(super) enum StepCounts {
 
 impl StepCounts {
     pub(super) fn new(points: usize) -> Self {
-        Self::Sparse { points, entries: Vec::new() }
+        if points < MAX_SPARSE_DIVISOR {
+            Self::Dense(vec![0; points])
+        } else {
+            Self::Sparse { points, entries: Vec::new() }
+        }
     }
 
     /// Returns the number of steps.

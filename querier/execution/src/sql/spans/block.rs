@@ -14,7 +14,7 @@ use tricord_traceql::spans::SERVICE_NAME;
 use tricord_traceql::value::{Kind, Status};
 use tricord_wire::Error;
 
-use super::super::columns::{dictionary_array, integer_array, text_array, time_array, unknown_column};
+use super::super::columns::{build_dictionary, integer_array, text_array, time_array, unknown_column};
 use super::contexts::ContextTexts;
 use super::records::{id_array, span_text, to_integer, valid_parent};
 
@@ -78,8 +78,16 @@ impl<'b, 'a> BlockRows<'b, 'a> {
         let block = &mut self.block;
         if let Some((id, convert)) = stored_column(column) {
             let stored = block.column(id)?;
-            let value = |code: usize| convert(stored.value(code as u32));
-            return Ok(dictionary_array(stored.codes(rows), stored.value_count(), value)?);
+            let array = build_dictionary(stored.codes(rows), stored.value_count(), |code, values| {
+                match (id, stored.value(code as u32)) {
+                    // Sizes and IDs have many distinct values, so they are formatted without an allocation.
+                    (ColumnId::Attribute(..), CellValue::Int(number)) => {
+                        values.append_value(itoa::Buffer::new().format(number))
+                    }
+                    (_, cell) => values.append_option(convert(cell)),
+                }
+            });
+            return Ok(array?);
         }
 
         let table_column = match column {

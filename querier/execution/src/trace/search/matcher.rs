@@ -2,7 +2,8 @@
 
 use tricord_fragment::trace::{MatchedSpan, TraceSummary};
 use tricord_model::{SpanRecord, TraceId};
-use tricord_storage::{self as storage, traces::BlockPredicate};
+use tricord_storage as storage;
+use tricord_storage::traces::{BlockPredicate, TraceRun};
 use tricord_traceql::SpanFilter;
 use tricord_traceql::spans::SpanSource;
 
@@ -44,9 +45,13 @@ pub(in super::super) trait TraceMatcher: Send + Sync {
         Ok(Some(SpanMatches::default()))
     }
 
-    /// Given all rows of some candidates, returns at least one row of each that is complete in the batch and matches.
-    fn narrow_rows(&self, _batch: &ScanBatch<'_>, rows: Vec<u32>) -> Result<Vec<u32>, storage::Error> {
-        Ok(rows)
+    /// Returns those of `traces` that may match if they are complete in the batch, or `None` if all of them may.
+    fn narrow_traces(
+        &self,
+        _batch: &ScanBatch<'_>,
+        _traces: &[TraceRun],
+    ) -> Result<Option<Vec<TraceRun>>, storage::Error> {
+        Ok(None)
     }
 
     /// Called for each span of an assembled trace before the trace is evaluated.

@@ -14,7 +14,7 @@ use super::*;
 
 const SECOND_NS: u64 = 1_000_000_000;
 
-const FILTERS: [&str; 40] = [
+const FILTERS: [&str; 41] = [
     "{}",
     "{ span.size > 2 }",
     "{ 2 >= span.size }",
@@ -22,6 +22,7 @@ const FILTERS: [&str; 40] = [
     "{ span.size = nil && kind != server }",
     "{ span.size + 1 = event.n }",
     "{ span.size > resource.replicas }",
+    "{ span.size != .replicas }",
     r#"{ .zone = "eu" }"#,
     r#"{ .zone != "eu" && .zone !~ "u.*" }"#,
     r#"{ span.tags = "b" }"#,

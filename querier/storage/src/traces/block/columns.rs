@@ -7,13 +7,14 @@ use std::sync::Arc;
 
 use foldhash::HashSet;
 use tricord_model::protobuf::key_and_value;
-use tricord_model::row_list::gather;
+use tricord_model::row_list::{gather, retain_by};
 use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128_with_seed};
 
 use super::column_id::{AttributeScope, ColumnId};
+use super::context::ServiceTag;
 use super::dictionary::{CellValue, DictionaryBuilder, SpanColumn};
 use super::message::{column, decode_hex};
-use super::{SpanBlock, SpanContext};
+use super::{SpanBlock, SpanContext, SpanHeader, TraceRun};
 use crate::Error;
 use crate::columns::decode::ColumnReader;
 use crate::generation::{CacheKeyKind, CacheWeight, ReadCache};
@@ -31,6 +32,12 @@ pub(crate) struct ColumnCache<'a> {
 
 /// The distinct attribute keys of a block, each with its scope.
 pub type AttributeNames = Vec<(AttributeScope, Box<str>)>;
+
+impl<T: Copy + Send + Sync + 'static> CacheWeight for Box<[T]> {
+    fn weight(&self) -> usize {
+        size_of_val(&**self)
+    }
+}
 
 impl CacheWeight for AttributeNames {
     fn weight(&self) -> usize {
@@ -54,10 +61,55 @@ impl SpanBlock<'_> {
         self.cached(scope, ("rows", ""), || Ok(self.members(scope)?.map(|(row, _)| row).collect()))
     }
 
+    /// Returns the stored rows that may belong to a service.
+    pub(super) fn service_rows(&self, service: ServiceTag) -> Result<Arc<Vec<u32>>, Error> {
+        self.cached(AttributeScope::Resource, ("rows", itoa::Buffer::new().format(service.0)), || {
+            let mut rows = self.index.layout.rows_of_traces(&self.index.find_traces(Some(service), 0));
+            let contexts = self.context_indexes(&rows);
+            retain_by(&mut rows, &contexts, |context| {
+                self.index.context_services[context as usize].may_be(service)
+            });
+            rows.shrink_to_fit();
+            Ok(rows)
+        })
+    }
+
+    /// Returns those of `rows` that have no parent.
+    pub fn root_rows(&self, rows: &[u32]) -> Result<Vec<u32>, Error> {
+        let roots = self.cached(AttributeScope::Span, ("roots", ""), || {
+            let parents = (0..).zip(self.parent_ids(&self.stored_rows()));
+            Ok(Vec::<u32>::from_iter(parents.filter(|(_, parent)| *parent == [0; 8]).map(|(row, _)| row)))
+        })?;
+        Ok(intersect(&roots, rows))
+    }
+
+    /// Returns a summary of each trace, by its position. `summarize` receives the rows and headers of one trace. The
+    /// result is cached under `name`.
+    pub fn summarize_traces<T: Copy + Default + Send + Sync + 'static>(
+        &self,
+        name: &str,
+        summarize: fn(&[u32], &[SpanHeader]) -> T,
+    ) -> Result<Arc<Box<[T]>>, Error> {
+        let load = |rows: &[u32]| {
+            let headers = self.headers(rows);
+            let mut summaries = Vec::new();
+            for TraceRun { position, indexes, .. } in self.traces(rows) {
+                summaries.resize(position as usize, T::default());
+                summaries.push(summarize(&rows[indexes.clone()], &headers[indexes]));
+            }
+            summaries.into_boxed_slice()
+        };
+
+        match self.has_partial_traces {
+            true => Ok(Arc::new(load(self.rows()))),
+            false => self.cached(AttributeScope::Span, ("traces", name), || Ok(load(&self.stored_rows()))),
+        }
+    }
+
     /// Returns the attribute keys of all stored rows.
     pub fn attribute_names(&self) -> Result<Arc<AttributeNames>, Error> {
         self.cached(AttributeScope::Span, ("keys", ""), || {
-            let rows = Vec::from_iter(0..self.stored_row_count() as u32);
+            let rows = self.stored_rows();
             let mut names = AttributeNames::new();
             for scope in AttributeScope::ALL {
                 names.extend(self.attribute_keys(scope, &rows)?.into_iter().map(|key| (scope, key.into())));
@@ -162,7 +214,7 @@ impl SpanBlock<'_> {
         });
         let context_codes = Vec::from_iter(context_codes);
 
-        let rows = Vec::from_iter(0..self.stored_row_count() as u32);
+        let rows = self.stored_rows();
         dictionary.finish(gather(&context_codes, &self.context_indexes(&rows)))
     }
 
@@ -179,6 +231,13 @@ impl SpanBlock<'_> {
         Ok(remainders
             .flat_map(move |(row, remainder)| scope.messages(remainder).map(move |member| (row, member))))
     }
+}
+
+/// Returns the rows that are in both lists. The cost depends mostly on the length of the first.
+pub(super) fn intersect(few: &[u32], many: &[u32]) -> Vec<u32> {
+    // In a list without gaps from row 0, each row is at its own index.
+    let contains = |row: &u32| many.get(*row as usize) == Some(row) || many.binary_search(row).is_ok();
+    few.iter().copied().filter(contains).collect()
 }
 
 fn context_message(context: &SpanContext, scope: AttributeScope) -> &[u8] {

@@ -52,7 +52,7 @@ pub struct SpanContext {
 
 /// A hash of a service name. A collision only makes a query read more rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct ServiceTag(u32);
+pub(super) struct ServiceTag(pub(super) u32);
 
 impl ServiceTag {
     /// The tag of a resource without a plain service name. Its `service.name` may still match, for example as an

@@ -11,6 +11,7 @@ use tricord_model::{HeadSampling, SpanRecord, TraceId};
 
 use super::super::spans::{StartTimeBounds, bounds};
 use super::column_directory::ColumnDirectory;
+use super::columns::intersect;
 use super::remainders::Remainders;
 use super::write::{PARENT_NONE, PARENT_NOT_IN_BLOCK};
 use super::{
@@ -33,6 +34,8 @@ pub struct SpanBlock<'a> {
     pub(super) directory: Arc<ColumnDirectory>,
     pub(super) cache: Option<ColumnCache<'a>>,
     rows: Vec<u32>,
+    /// Whether some spans of the selected traces are hidden.
+    pub(super) has_partial_traces: bool,
     bounds: StartTimeBounds,
     /// The columns that this query has used, by the hash of their name. The cache may not have kept them.
     pub(super) loaded: RefCell<HashMap<u128, Arc<dyn Any + Send + Sync>>>,
@@ -93,6 +96,7 @@ impl<'a> SpanBlock<'a> {
             directory: index.column_directory(block)?,
             cache: None,
             rows: index.layout.rows_of_traces(traces),
+            has_partial_traces: false,
             bounds: bounds(block)?,
             loaded: RefCell::default(),
             start_times: OnceCell::new(),
@@ -109,7 +113,20 @@ impl<'a> SpanBlock<'a> {
         start_ns: u64,
         cache: Option<ColumnCache<'a>>,
     ) -> Result<Option<Self>, Error> {
-        let mut traces = index.find_traces(predicate.service, start_ns.max(predicate.min_start_ns()));
+        let start_ns = start_ns.max(predicate.min_start_ns());
+        let is_unrestricted = start_ns <= index.layout.min_start_ns
+            && predicate.trace_ids().is_none()
+            && !predicate.is_errors_only();
+        if is_unrestricted && predicate.only_service() == predicate.service {
+            let mut selected = Self { cache, ..Self::open_traces(block, index, &[])? };
+            selected.rows = match predicate.service {
+                Some(service) => selected.service_rows(service)?.to_vec(),
+                None => selected.stored_rows(),
+            };
+            return Ok(Some(selected).filter(|selected| !selected.rows.is_empty()));
+        }
+
+        let mut traces = index.find_traces(predicate.service, start_ns);
         if let Some(wanted) = predicate.trace_ids() {
             let ids = index.trace_ids(block);
             traces.retain(|trace| wanted.contains(&TraceId(ids[*trace as usize])));
@@ -124,10 +141,7 @@ impl<'a> SpanBlock<'a> {
 
         let mut selected = Self { cache, ..Self::open_traces(block, index, &traces)? };
         if let Some(service) = predicate.only_service() {
-            let contexts = selected.context_indexes(&selected.rows);
-            retain_by(&mut selected.rows, &contexts, |context| {
-                index.context_services[context as usize].may_be(service)
-            });
+            selected.rows = intersect(&selected.service_rows(service)?, &selected.rows);
         }
         Ok(Some(selected))
     }
@@ -140,6 +154,7 @@ impl<'a> SpanBlock<'a> {
 
     /// Replaces the selected rows with a subset of them.
     pub(crate) fn select(&mut self, rows: Vec<u32>) {
+        self.has_partial_traces |= rows.len() < self.rows.len();
         self.rows = rows;
     }
 
@@ -157,6 +172,10 @@ impl<'a> SpanBlock<'a> {
     #[must_use]
     pub fn stored_row_count(&self) -> usize {
         self.index.span_count()
+    }
+
+    pub(super) fn stored_rows(&self) -> Vec<u32> {
+        (0..self.stored_row_count() as u32).collect()
     }
 
     /// Divides `rows` by trace.

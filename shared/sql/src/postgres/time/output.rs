@@ -17,11 +17,26 @@ pub fn format_date(days: i64) -> Result<String> {
 /// Formats the magnitude of nanoseconds as `17:05:06.5`.
 #[must_use]
 pub fn format_time(nanos: i64) -> String {
-    let [hours, minutes, seconds, fraction] =
-        [nanos / HOUR, nanos / MINUTE % 60, nanos / SECOND % 60, nanos % SECOND].map(i64::abs);
-    let mut text = format!("{hours:02}:{minutes:02}:{seconds:02}.{fraction:09}");
-    text.truncate(text.trim_end_matches('0').trim_end_matches('.').len());
+    let mut text = String::new();
+    push_time(nanos, &mut text);
     text
+}
+
+fn push_time(nanos: i64, text: &mut String) {
+    for (part, separator) in [(nanos / HOUR, ':'), (nanos / MINUTE % 60, ':'), (nanos / SECOND % 60, '.')] {
+        push_padded(part.abs(), 2, text);
+        text.push(separator);
+    }
+    push_padded((nanos % SECOND).abs(), 9, text);
+    text.truncate(text.trim_end_matches('0').trim_end_matches('.').len());
+}
+
+/// Appends a number with leading zeros. With `format!`, timestamps would take half the time of an export.
+fn push_padded(number: i64, width: usize, text: &mut String) {
+    let mut buffer = itoa::Buffer::new();
+    let digits = buffer.format(number);
+    text.extend(std::iter::repeat_n('0', width.saturating_sub(digits.len())));
+    text.push_str(digits);
 }
 
 /// Formats a `timestamptz` in `zone` as `2025-03-04 17:05:06+09`, or a `timestamp` if there is no zone.
@@ -31,13 +46,31 @@ pub fn format_time(nanos: i64) -> String {
 pub fn format_timestamp(nanos: i64, zone: Option<&TimeZone>) -> Result<String> {
     let offset = zone.map(|zone| offset_at(nanos, zone));
     let local = i128::from(nanos) + i128::from(offset.unwrap_or(0));
-    let offset = offset.map(format_offset).unwrap_or_default();
-    Ok(format!("{} {}{offset}", to_civil(local)?.date(), format_time(time_of_day(local))))
+    let date = to_civil(local)?.date();
+
+    let mut text = String::with_capacity("2025-03-04 17:05:06.123456789+09:00:00.000000000".len());
+    for (part, width, separator) in
+        [(date.year(), 4, '-'), (date.month().into(), 2, '-'), (date.day().into(), 2, ' ')]
+    {
+        push_padded(part.into(), width, &mut text);
+        text.push(separator);
+    }
+    push_time(time_of_day(local), &mut text);
+    offset.into_iter().for_each(|offset| push_offset(offset, &mut text));
+    Ok(text)
 }
 
 /// Formats nanoseconds east of UTC as `+09` or `-03:30`.
 pub(super) fn format_offset(nanos: i64) -> String {
-    format!("{}{}", if nanos < 0 { '-' } else { '+' }, format_time(nanos).trim_end_matches(":00"))
+    let mut text = String::new();
+    push_offset(nanos, &mut text);
+    text
+}
+
+fn push_offset(nanos: i64, text: &mut String) {
+    text.push(if nanos < 0 { '-' } else { '+' });
+    push_time(nanos, text);
+    text.truncate(text.trim_end_matches(":00").len());
 }
 
 /// Formats an interval as `1 year 2 mons -3 days +04:05:06.5`.

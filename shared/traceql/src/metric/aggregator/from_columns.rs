@@ -277,7 +277,7 @@ impl SpanAggregator {
 
             let first_slice = slice_of(first_ns);
             if first_slice == slice_of(last_ns)
-                && !self.exemplar_sampler.may_keep(first_slice, hash, first_ns)
+                && self.max_exemplar_hashes.get(first_slice as usize).is_some_and(|max| hash > *max)
             {
                 continue;
             }
@@ -310,6 +310,10 @@ impl SpanAggregator {
                     labels,
                     series_key,
                 });
+
+                let len = self.max_exemplar_hashes.len().max(slice as usize + 1);
+                self.max_exemplar_hashes.resize(len, u64::MAX);
+                self.max_exemplar_hashes[slice as usize] = self.exemplar_sampler.max_hash(slice);
             }
         }
         Ok(())
