@@ -26,9 +26,6 @@ pub use finish::{TimeSeries, finish};
 pub use second_stage::evaluate;
 use series_state::{SeriesState, StateKind};
 
-/// Series are merged by lookups only if they are this many times fewer than those that they are merged into.
-const LINEAR_MERGE_DIVISOR: usize = 4;
-
 /// The partial result of a metrics query on one or more shards.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct PartialSeries {
@@ -43,25 +40,8 @@ impl PartialSeries {
     pub fn merge(&mut self, other: Self) {
         if self.series.is_empty() {
             self.series = other.series;
-        } else if other.series.len() < self.series.len() / LINEAR_MERGE_DIVISOR {
-            other.series.into_iter().for_each(|(key, state)| self.merge_state(key, state));
         } else {
-            let mut others = other.series.into_iter().peekable();
-            let mut merged = Vec::with_capacity(self.series.len() + others.len());
-            for (key, mut state) in std::mem::take(&mut self.series) {
-                while let Some(order) = others.peek().map(|(other_key, _)| other_key.cmp(&key)) {
-                    match others.next_if(|_| order.is_le()) {
-                        Some(other) if order.is_lt() => merged.push(other),
-                        Some((_, other_state)) => state.merge(other_state),
-                        None => {}
-                    }
-                    if order.is_ge() {
-                        break;
-                    }
-                }
-                merged.push((key, state));
-            }
-            self.series = merged.into_iter().chain(others).collect();
+            other.series.into_iter().for_each(|(key, state)| self.merge_state(key, state));
         }
         self.exemplars.merge(other.exemplars);
     }

@@ -42,18 +42,9 @@ pub(super) fn text_array<T: AsRef<str>>(values: impl Iterator<Item = Option<T>>)
 /// Builds a string column from dictionary codes, which must be below `code_count`. Calls `value` once for each
 /// code that occurs.
 pub(super) fn dictionary_array<T: AsRef<str>>(
-    codes: Vec<u32>,
-    code_count: usize,
-    mut value: impl FnMut(usize) -> Option<T>,
-) -> Result<ArrayRef, Error> {
-    build_dictionary(codes, code_count, |code, values| values.append_option(value(code)))
-}
-
-/// Like [`dictionary_array`], but `append` adds the value of a code itself.
-pub(super) fn build_dictionary(
     mut codes: Vec<u32>,
     code_count: usize,
-    mut append: impl FnMut(usize, &mut StringViewBuilder),
+    mut value: impl FnMut(usize) -> Option<T>,
 ) -> Result<ArrayRef, Error> {
     const UNUSED: u32 = u32::MAX;
 
@@ -63,7 +54,7 @@ pub(super) fn build_dictionary(
     for code in &mut codes {
         let index = &mut indexes[*code as usize];
         if *index == UNUSED {
-            append(*code as usize, &mut values);
+            values.append_option(value(*code as usize));
             *index = next_index;
             next_index += 1;
         }

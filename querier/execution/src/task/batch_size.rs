@@ -68,7 +68,12 @@ impl WorkerProgress {
 }
 
 pub(super) fn is_large_result(body: &PartialBody) -> bool {
-    matches!(body, PartialBody::LogSeries(series) if series.series_count() >= MANY_LOG_SERIES)
+    match body {
+        PartialBody::LogSeries(series) => series.series_count() >= MANY_LOG_SERIES,
+        // Each batch starts the plan's operators again, and its output has its own schema.
+        PartialBody::Sql(_) => true,
+        _ => false,
+    }
 }
 
 pub(super) fn default_size(body: &FragmentBody, shard_count: usize) -> usize {

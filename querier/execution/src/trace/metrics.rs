@@ -117,11 +117,7 @@ impl MetricQuery {
 
     /// Returns the aggregation states of all batches.
     pub(crate) fn finish(&self) -> Result<PartialSeries, Error> {
-        let mut series = PartialSeries::default();
-        for aggregator in self.idle_aggregators.lock().drain(..) {
-            series.merge(aggregator.finish());
-        }
-
+        let series = SpanAggregator::finish_all(std::mem::take(&mut *self.idle_aggregators.lock()));
         self.check_limits(series.memory_bytes())?;
         Ok(series)
     }

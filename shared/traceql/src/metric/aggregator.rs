@@ -294,6 +294,18 @@ impl SpanAggregator {
         self.memory_bytes
     }
 
+    /// Returns the merged result of the aggregators of one query.
+    #[must_use]
+    pub fn finish_all(mut aggregators: Vec<Self>) -> PartialSeries {
+        if let [first, others @ ..] = aggregators.as_mut_slice() {
+            others.iter_mut().for_each(|other| first.take_compared_series(other));
+        }
+
+        let mut series = PartialSeries::default();
+        aggregators.into_iter().for_each(|aggregator| series.merge(aggregator.finish()));
+        series
+    }
+
     /// Returns the accumulated partial result.
     #[must_use]
     pub fn finish(self) -> PartialSeries {

@@ -14,9 +14,12 @@ use tricord_traceql::spans::SERVICE_NAME;
 use tricord_traceql::value::{Kind, Status};
 use tricord_wire::Error;
 
-use super::super::columns::{build_dictionary, integer_array, text_array, time_array, unknown_column};
+use super::super::columns::{dictionary_array, integer_array, text_array, time_array, unknown_column};
 use super::contexts::ContextTexts;
 use super::records::{id_array, span_text, to_integer, valid_parent};
+
+/// If a dictionary has this many times more values than the wanted rows, only their values are converted to text.
+const FEW_ROWS_DIVISOR: usize = 4;
 
 /// The selected rows of a span block.
 pub(super) struct BlockRows<'b, 'a> {
@@ -78,16 +81,19 @@ impl<'b, 'a> BlockRows<'b, 'a> {
         let block = &mut self.block;
         if let Some((id, convert)) = stored_column(column) {
             let stored = block.column(id)?;
-            let array = build_dictionary(stored.codes(rows), stored.value_count(), |code, values| {
-                match (id, stored.value(code as u32)) {
-                    // Sizes and IDs have many distinct values, so they are formatted without an allocation.
-                    (ColumnId::Attribute(..), CellValue::Int(number)) => {
-                        values.append_value(itoa::Buffer::new().format(number))
-                    }
-                    (_, cell) => values.append_option(convert(cell)),
-                }
-            });
-            return Ok(array?);
+            let codes = stored.codes(rows);
+            if rows.len() * FEW_ROWS_DIVISOR < stored.value_count() {
+                return Ok(dictionary_array(codes, stored.value_count(), |code| {
+                    convert(stored.value(code as u32))
+                })?);
+            }
+
+            let values = block.converted_column(id, |stored| {
+                let values = text_array(stored.values().map(convert));
+                let bytes = values.get_array_memory_size();
+                (values, bytes)
+            })?;
+            return Ok(dictionary::encode(codes, values).map_err(Error::internal)?);
         }
 
         let table_column = match column {
@@ -131,10 +137,10 @@ impl<'b, 'a> BlockRows<'b, 'a> {
     }
 }
 
-type CellConverter = fn(CellValue<'_>) -> Option<Cow<'_, str>>;
+pub(super) type CellConverter = fn(CellValue<'_>) -> Option<Cow<'_, str>>;
 
 /// Returns the stored column that has the values of a string column.
-fn stored_column(column: &ScanColumn) -> Option<(ColumnId<'_>, CellConverter)> {
+pub(super) fn stored_column(column: &ScanColumn) -> Option<(ColumnId<'_>, CellConverter)> {
     use {ScanColumn::Member, ScanColumn::Table, TableColumn as C};
 
     let attribute = |scope, key| (ColumnId::Attribute(scope, key), attribute_text as CellConverter);

@@ -183,12 +183,17 @@ fn metrics_match_the_decoded_traces() {
             let Body::Series(Series::Of(metric)) = tricord_traceql::parse(&query).unwrap().body else {
                 panic!()
             };
-            let mut aggregator = SpanAggregator::new(&metric, grid, 4);
-            traces(spans).for_each(|trace| aggregator.add_trace(&RecordSpans(trace)));
+            let mut aggregators = [0, 1].map(|_| SpanAggregator::new(&metric, grid, 4));
+            for (index, trace) in traces(spans).enumerate() {
+                aggregators[index % 2].add_trace(&RecordSpans(trace));
+            }
 
             let request = TraceqlSeries { query: query.clone(), first_ns, step_ns, points: 2, exemplars: 4 };
-            let [found, expected] = [run_metric(&FullScanReader(reader), &request).0, aggregator.finish()]
-                .map(|series| format!("{:?}", finish(&metric, &grid, series, 4)));
+            let [found, expected] = [
+                run_metric(&FullScanReader(reader), &request).0,
+                SpanAggregator::finish_all(aggregators.into()),
+            ]
+            .map(|series| format!("{:?}", finish(&metric, &grid, series, 4)));
             assert_eq!(found, expected, "{query}");
         }
     });

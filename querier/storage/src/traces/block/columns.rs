@@ -30,6 +30,17 @@ pub(crate) struct ColumnCache<'a> {
     pub(crate) is_read_only: bool,
 }
 
+struct ConvertedColumn<T> {
+    value: T,
+    bytes: usize,
+}
+
+impl<T: Send + Sync + 'static> CacheWeight for ConvertedColumn<T> {
+    fn weight(&self) -> usize {
+        self.bytes
+    }
+}
+
 /// The distinct attribute keys of a block, each with its scope.
 pub type AttributeNames = Vec<(AttributeScope, Box<str>)>;
 
@@ -59,6 +70,21 @@ impl SpanBlock<'_> {
     /// Returns the span's row for each row of the columns of events or links, in ascending order.
     pub fn member_rows(&self, scope: AttributeScope) -> Result<Arc<Vec<u32>>, Error> {
         self.cached(scope, ("rows", ""), || Ok(self.members(scope)?.map(|(row, _)| row).collect()))
+    }
+
+    /// Returns another form of a column, which is cached like the column. `convert` also returns its size in bytes. A
+    /// column can have only one such form.
+    pub fn converted_column<T: Clone + Send + Sync + 'static>(
+        &self,
+        id: ColumnId<'_>,
+        convert: impl FnOnce(&SpanColumn) -> (T, usize),
+    ) -> Result<T, Error> {
+        let (field, key) = id.name();
+        let load = || {
+            let (value, bytes) = convert(&*self.column(id)?);
+            Ok(ConvertedColumn { value, bytes })
+        };
+        Ok(self.cached(id.scope(), (&format!("converted {field}"), key), load)?.value.clone())
     }
 
     /// Returns the stored rows that may belong to a service.

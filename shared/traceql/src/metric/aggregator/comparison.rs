@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use foldhash::HashMap;
 
+use super::super::series_state::SeriesState;
 use super::from_columns::StepCache;
 use super::{BASELINE, SELECTION, SpanAggregator};
 use crate::ast::{Attribute, Intrinsic, Scope};
@@ -123,6 +124,29 @@ impl SpanAggregator {
             known.entry(value.into_owned()).or_default()[side as usize] = Some(slot);
             Some(slot)
         })
+    }
+
+    /// Moves the series of a comparison from `other` into this aggregator. That is much faster than merging their keys.
+    pub(super) fn take_compared_series(&mut self, other: &mut Self) {
+        for (label, values) in std::mem::take(&mut other.compared_slots.0) {
+            let known = self.compared_slots.0.entry(label).or_default();
+            for (value, other_slots) in values {
+                let slots = known.entry(value).or_default().iter_mut().zip(other_slots);
+                for (slot, other_slot) in slots.filter_map(|(slot, other_slot)| Some((slot, other_slot?))) {
+                    let state = std::mem::replace(
+                        &mut other.states[other_slot as usize],
+                        SeriesState::new(self.kind, 0),
+                    );
+                    match slot {
+                        Some(index) => self.states[*index as usize].merge(state),
+                        None => {
+                            *slot = Some(self.states.len() as u32);
+                            self.states.push(state);
+                        }
+                    }
+                }
+            }
+        }
     }
 
     /// Counts each attribute value of the span for `compare()`.
