@@ -4,7 +4,6 @@
 //! of a roll-up count (`counts`). All three give the same column values.
 
 mod block;
-mod block_counts;
 mod contexts;
 mod counts;
 mod records;
@@ -25,7 +24,6 @@ use tricord_wire::Error;
 
 use super::columns::wanted_range;
 use block::BlockRows;
-use block_counts::BlockCounts;
 use contexts::ContextTexts;
 use counts::RollupRows;
 use records::RecordRows;
@@ -40,14 +38,8 @@ pub(super) fn scan(
     predicate: &BlockPredicate,
     sink: &mut dyn RowSink,
 ) -> Result<FragmentStats, Error> {
-    let block_counts = counts::required_resolution(scan, None).map(|_| BlockCounts::new(scan));
-    let mut visitor =
-        SpanScan { scan, sink, block_counts, context_texts: ContextTexts::default(), spans: 0, error: None };
+    let mut visitor = SpanScan { scan, sink, context_texts: ContextTexts::default(), spans: 0, error: None };
     reader.scan_distinct_spans(predicate, &mut visitor)?;
-    if visitor.error.is_none() {
-        let _ = visitor.push_counts(1);
-    }
-
     match visitor.error {
         Some(error) => Err(error),
         None => {
@@ -107,8 +99,6 @@ fn parse_trace_id(text: &str) -> Option<TraceId> {
 struct SpanScan<'s> {
     scan: &'s TableScan,
     sink: &'s mut dyn RowSink,
-    /// Set if the scan needs only counts.
-    block_counts: Option<BlockCounts<'s>>,
     context_texts: ContextTexts,
     spans: u64,
     /// The sink's error, which ended the scan.
@@ -116,17 +106,6 @@ struct SpanScan<'s> {
 }
 
 impl SpanScan<'_> {
-    /// Passes on the counts of blocks if they have at least `min_groups` groups.
-    fn push_counts(&mut self, min_groups: usize) -> ControlFlow<()> {
-        let Some(mut counts) = self.block_counts.take_if(|counts| counts.group_count() >= min_groups) else {
-            return ControlFlow::Continue(());
-        };
-
-        let flow = self.push(&mut counts.take_rows());
-        self.block_counts = Some(counts);
-        flow
-    }
-
     fn push(&mut self, rows: &mut dyn RowBlock) -> ControlFlow<()> {
         match self.sink.push(rows) {
             Ok(flow) => flow,
@@ -157,21 +136,12 @@ impl DistinctSpansVisitor for SpanScan<'_> {
                 self.spans += spans.len() as u64;
                 self.push(&mut RecordRows(spans))
             })),
-            DistinctSpans::Counts(rollup) => {
-                self.spans += rollup.cell_count() as u64;
-                Ok(rollup
-                    .groups
-                    .chunks(TARGET_BLOCK_ROWS)
-                    .try_for_each(|groups| self.push(&mut RollupRows(groups))))
+            DistinctSpans::Counts(groups) => {
+                self.spans += groups.iter().map(|group| group.cells.len() as u64).sum::<u64>();
+                Ok(groups.chunks(TARGET_BLOCK_ROWS).try_for_each(|groups| self.push(&mut RollupRows(groups))))
             }
             DistinctSpans::Block(block) => {
                 self.spans += block.rows().len() as u64;
-                if let Some(counts) = &mut self.block_counts
-                    && counts.add(&block)?
-                {
-                    return Ok(self.push_counts(TARGET_BLOCK_ROWS));
-                }
-
                 let mut context_texts = std::mem::take(&mut self.context_texts);
                 let mut rows = BlockRows::new(block, &mut context_texts);
                 let flow = self.push(&mut rows);

@@ -99,6 +99,8 @@ pub(crate) enum CacheKeyKind {
     SpanColumn = 26,
     /// The hashes of a generation's trace IDs.
     TraceHashes = 27,
+    /// The span counts of a segment, or of a generation in one window, as derived from its blocks.
+    SpanCounts = 28,
 }
 
 /// Builds a cache key.

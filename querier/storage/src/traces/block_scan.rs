@@ -1,6 +1,6 @@
 //! Selects the span blocks of one window of a generation, and caches their indexes.
 //!
-//! At low traffic, each shard has one small block per window. A query over many hours then reads thousands of
+//! At low traffic, each shard has a few small blocks per window. A query over many hours then reads thousands of
 //! blocks, and finding them costs more than processing their spans, so such blocks are cached as well.
 
 use std::sync::Arc;
@@ -15,9 +15,9 @@ use crate::keys::{self, KeySection};
 /// A lookup in the trace index is assumed to cost as much as scanning this many spans.
 pub(crate) const SPANS_PER_INDEX_LOOKUP: u64 = 64;
 /// A generation's blocks are cached only if its windows have at most this many spans on average.
-const MAX_CACHED_SPANS: u64 = 2048;
+const MAX_CACHED_SPANS: u64 = 8192;
 /// A window's blocks are not cached if they exceed this size.
-const MAX_CACHED_BYTES: usize = 128 << 10;
+const MAX_CACHED_BYTES: usize = 512 << 10;
 /// The number of leading bytes that identify a block, together with its length. A snapshot can replace a block during
 /// a query. These bytes include the time bounds and, unless the block has weights, the checksum of the headers.
 const BLOCK_IDENTITY_BYTES: usize = 64;

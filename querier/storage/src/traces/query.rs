@@ -6,7 +6,7 @@ use tricord_model::SpanRecord;
 use xxhash_rust::xxh3::xxh3_128;
 
 use super::block::SpanBlock;
-use super::rollup::SpanRollup;
+use super::rollup::{RollupGroup, SpanRollup};
 use crate::Error;
 
 /// A batch of spans in its stored form.
@@ -26,7 +26,7 @@ pub enum DistinctSpans<'a> {
     /// The selected rows of a block.
     Block(Box<SpanBlock<'a>>),
     /// The counts of spans that all have a weight of 1. An empty service name means that there is none.
-    Counts(&'a SpanRollup),
+    Counts(Vec<&'a RollupGroup>),
 }
 
 /// Receives the spans of [`crate::StoreReader::scan_distinct_spans`].

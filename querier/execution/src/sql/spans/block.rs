@@ -137,10 +137,10 @@ impl<'b, 'a> BlockRows<'b, 'a> {
     }
 }
 
-pub(super) type CellConverter = fn(CellValue<'_>) -> Option<Cow<'_, str>>;
+type CellConverter = fn(CellValue<'_>) -> Option<Cow<'_, str>>;
 
 /// Returns the stored column that has the values of a string column.
-pub(super) fn stored_column(column: &ScanColumn) -> Option<(ColumnId<'_>, CellConverter)> {
+fn stored_column(column: &ScanColumn) -> Option<(ColumnId<'_>, CellConverter)> {
     use {ScanColumn::Member, ScanColumn::Table, TableColumn as C};
 
     let attribute = |scope, key| (ColumnId::Attribute(scope, key), attribute_text as CellConverter);

@@ -33,7 +33,7 @@ pub(super) fn required_resolution(scan: &TableScan, service: Option<&str>) -> Op
 }
 
 /// One row for each group of a roll-up.
-pub(super) struct RollupRows<'a>(pub(super) &'a [RollupGroup]);
+pub(super) struct RollupRows<'a>(pub(super) &'a [&'a RollupGroup]);
 
 impl RowBlock for RollupRows<'_> {
     fn row_count(&self) -> usize {
@@ -43,7 +43,7 @@ impl RowBlock for RollupRows<'_> {
     fn column(&mut self, column: &ScanColumn, rows: Option<&[u32]>) -> Result<ArrayRef, Error> {
         let all_groups = self.0;
         let rows = row_indexes(rows, self.0.len());
-        let groups = rows.iter().map(|row| &all_groups[*row as usize]);
+        let groups = rows.iter().map(|row| all_groups[*row as usize]);
         Ok(match column {
             ScanColumn::RowCount => integer_array(
                 groups.map(|group| group.cells.iter().map(|(_, spans)| *spans as i64).sum::<i64>()).collect(),

@@ -172,6 +172,13 @@ fn scans() -> Vec<(TableScan, Option<i64>)> {
             Some(5),
         ),
         (TableScan { end_ns: -1, ..counts.clone() }, Some(0)),
+        (
+            TableScan {
+                columns: counts.columns.clone(),
+                ..filtered(ScanColumn::Table(TableColumn::ServiceName), "text")
+            },
+            None,
+        ),
         (counts, total),
         (filtered(ScanColumn::Table(TableColumn::TraceId), &format!("{:032x}", 334)), Some(3)),
         (filtered(ScanColumn::Table(TableColumn::Status), "error"), Some(SPAN_COUNT.div_ceil(11) as i64)),

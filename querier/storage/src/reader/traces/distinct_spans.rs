@@ -1,5 +1,7 @@
 //! Scans each stored span exactly once, without assembling traces. SQL reads spans this way.
 
+use std::sync::Arc;
+
 use tricord_model::SpanRecord;
 use tricord_model::row_list::subtract;
 
@@ -8,7 +10,7 @@ use super::source::SpanSource;
 use crate::Error;
 use crate::reader::StoreReader;
 use crate::traces::spans::{self, StoredBlock};
-use crate::traces::{BlockPredicate, DistinctSpans, DistinctSpansVisitor, SpanBlock};
+use crate::traces::{BlockPredicate, DistinctSpans, DistinctSpansVisitor, SpanBlock, SpanRollup};
 
 const NANOS_PER_MS: u64 = 1_000_000;
 
@@ -17,6 +19,8 @@ pub(super) struct DistinctSpanScan<'s> {
     reader: &'s StoreReader,
     predicate: &'s BlockPredicate,
     visitor: &'s mut dyn DistinctSpansVisitor,
+    /// The counts of the current window, which the visitor receives together.
+    derived_counts: Vec<Arc<Option<SpanRollup>>>,
     is_finished: bool,
 }
 
@@ -47,6 +51,10 @@ impl StoreReader {
                     return Ok(());
                 }
             }
+
+            let counts = std::mem::take(&mut scan.derived_counts);
+            let groups = counts.iter().flat_map(|counts| &**counts).flat_map(|counts| &counts.groups);
+            scan.emit(DistinctSpans::Counts(groups.collect()))?;
         }
         Ok(())
     }
@@ -62,7 +70,7 @@ impl<'s> DistinctSpanScan<'s> {
         predicate: &'s BlockPredicate,
         visitor: &'s mut dyn DistinctSpansVisitor,
     ) -> Self {
-        Self { reader, predicate, visitor, is_finished: false }
+        Self { reader, predicate, visitor, derived_counts: Vec::new(), is_finished: false }
     }
 
     /// Returns the part of the visitor's range that is within retention.
@@ -84,15 +92,15 @@ impl<'s> DistinctSpanScan<'s> {
 
         let is_sampled = sources.iter().any(|source| source.is_sampled);
         let mut duplicates = DuplicateFilter::default();
-        let mut sources = if let Some(resolution) = predicate.rollup_resolution()
-            && !is_sampled
-            && start_ns <= first_ns
-            && last_ns <= end_ns
+        let resolution = predicate
+            .rollup_resolution()
+            .filter(|_| !is_sampled && start_ns <= first_ns && last_ns <= end_ns);
+        let mut sources = if let Some(resolution) = resolution
             && let Some(counted) = reader.exact_rollups(sources, resolution)?
         {
-            for rollup in &counted.rollups {
-                self.emit(DistinctSpans::Counts(rollup))?;
-            }
+            self.emit(DistinctSpans::Counts(
+                counted.rollups.iter().flat_map(|rollup| &rollup.groups).collect(),
+            ))?;
             self.visit_records(&counted.spans, &mut duplicates)?;
             counted.segments
         } else {
@@ -110,7 +118,14 @@ impl<'s> DistinctSpanScan<'s> {
                 break;
             }
 
-            self.visit_source(source, &mut duplicates)?;
+            let counts = resolution.filter(|_| !duplicates.is_enabled() && source.sampling.is_empty());
+            let counts = counts
+                .map(|resolution| reader.derived_counts(source, resolution.service.as_deref()))
+                .transpose()?;
+            match counts.filter(|counts| counts.is_some()) {
+                Some(counts) => self.derived_counts.push(counts),
+                None => self.visit_source(source, &mut duplicates)?,
+            }
         }
         Ok(())
     }
