@@ -15,11 +15,6 @@ pub trait RowBlock {
     /// Returns the number of rows.
     fn row_count(&self) -> usize;
 
-    /// Returns the number of rows that were read to build the block, which counts toward the query's limit.
-    fn scanned_row_count(&self) -> usize {
-        self.row_count()
-    }
-
     /// Builds one of the scan's columns, with the type that [`column_type`](crate::schema::column_type)
     /// returns. Text may be [dictionary-encoded](crate::dictionary). `rows` lists the wanted rows in
     /// ascending order, and `None` selects all rows.

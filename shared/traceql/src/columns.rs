@@ -4,7 +4,6 @@
 //! Every step takes and returns an ascending list of rows, so its cost follows the number of rows that remain.
 
 mod filter;
-pub(crate) mod pipeline;
 
 use std::ops::Range;
 

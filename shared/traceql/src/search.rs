@@ -1,15 +1,17 @@
 //! Runs a spanset pipeline on one trace and returns the matching spansets.
 
+mod narrow;
+
 use std::collections::BTreeMap;
 
 use crate::ast::{
     Aggregate, Expr, Function, Op, Relation, Spans as SpansExpr, SpansOp, Stage, StructuralResult,
 };
 use crate::columns::SpanColumns;
-use crate::columns::pipeline::narrow_by_steps;
 use crate::filter::{SpanFilter, nontrivial_local_condition, span_or_parent_condition};
 use crate::spans::{AttributeValues, SpanSource, TraceTree};
 use crate::value::Value;
+use narrow::narrow_by_steps;
 use tricord_series::ExactSum;
 
 /// A compiled spanset pipeline.
@@ -22,7 +24,7 @@ pub struct SpansetPipeline {
 }
 
 #[derive(Clone, Debug)]
-pub(crate) enum PipelineStep {
+enum PipelineStep {
     Spans(SpansetNode),
     Aggregate(Aggregate, Option<SpanFilter>),
     /// The `by()` expression, its attribute name in responses, and the group value for spans for which it has
@@ -32,7 +34,7 @@ pub(crate) enum PipelineStep {
 }
 
 #[derive(Clone, Debug)]
-pub(crate) enum SpansetNode {
+enum SpansetNode {
     Filter(SpanFilter),
     Pipeline(Vec<PipelineStep>),
     Binary(SpansOp, Box<Self>, Box<Self>),

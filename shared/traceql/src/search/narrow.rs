@@ -6,14 +6,14 @@
 use foldhash::HashSet;
 use tricord_model::row_list::{retain_by, union};
 
-use super::SpanColumns;
+use super::{PipelineStep, SpansetNode};
 use crate::ast::{Aggregate, Attribute, Expr, Function, Intrinsic, Op, Relation, SpansOp, StructuralResult};
+use crate::columns::SpanColumns;
 use crate::filter::SpanFilter;
-use crate::search::{PipelineStep, SpansetNode};
 use crate::value::Value;
 
 /// Returns a superset of those of `rows` that `steps` select. It is valid for the traces that are complete in `rows`.
-pub(crate) fn narrow_by_steps<C: SpanColumns>(
+pub(super) fn narrow_by_steps<C: SpanColumns>(
     steps: &[PipelineStep],
     columns: &C,
     rows: Vec<u32>,
