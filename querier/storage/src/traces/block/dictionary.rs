@@ -102,7 +102,8 @@ impl SpanColumn {
 
     /// Returns the value of a code.
     #[must_use]
-    #[inline]
+    #[inline(always)]
+    #[expect(clippy::inline_always, reason = "the call costs more than most tests of a value")]
     pub fn value(&self, code: u32) -> CellValue<'_> {
         match self.entries[code as usize] {
             DictionaryEntry::Absent => CellValue::Absent,

@@ -23,20 +23,35 @@ pub fn format_time(nanos: i64) -> String {
 }
 
 fn push_time(nanos: i64, text: &mut String) {
-    for (part, separator) in [(nanos / HOUR, ':'), (nanos / MINUTE % 60, ':'), (nanos / SECOND % 60, '.')] {
-        push_padded(part.abs(), 2, text);
-        text.push(separator);
+    push_hours(nanos, text);
+    for part in [nanos / MINUTE, nanos / SECOND] {
+        text.push(':');
+        push_two_digits(part % 60, text);
     }
-    push_padded((nanos % SECOND).abs(), 9, text);
-    text.truncate(text.trim_end_matches('0').trim_end_matches('.').len());
+
+    let mut fraction = (nanos % SECOND).abs();
+    text.extend((fraction > 0).then_some('.'));
+    while fraction > 0 {
+        text.push(last_digit(fraction * 10 / SECOND));
+        fraction = fraction * 10 % SECOND;
+    }
 }
 
-/// Appends a number with leading zeros. With `format!`, timestamps would take half the time of an export.
-fn push_padded(number: i64, width: usize, text: &mut String) {
-    let mut buffer = itoa::Buffer::new();
-    let digits = buffer.format(number);
-    text.extend(std::iter::repeat_n('0', width.saturating_sub(digits.len())));
-    text.push_str(digits);
+fn push_hours(nanos: i64, text: &mut String) {
+    match (nanos / HOUR).abs() {
+        hours @ ..100 => push_two_digits(hours, text),
+        hours => text.push_str(itoa::Buffer::new().format(hours)),
+    }
+}
+
+/// Appends the last two digits of a number. With `format!`, timestamps would take half the time of an export.
+fn push_two_digits(number: i64, text: &mut String) {
+    text.push(last_digit(number / 10));
+    text.push(last_digit(number));
+}
+
+fn last_digit(number: i64) -> char {
+    char::from(b'0' + (number.unsigned_abs() % 10) as u8)
 }
 
 /// Formats a `timestamptz` in `zone` as `2025-03-04 17:05:06+09`, or a `timestamp` if there is no zone.
@@ -49,10 +64,9 @@ pub fn format_timestamp(nanos: i64, zone: Option<&TimeZone>) -> Result<String> {
     let date = to_civil(local)?.date();
 
     let mut text = String::with_capacity("2025-03-04 17:05:06.123456789+09:00:00.000000000".len());
-    for (part, width, separator) in
-        [(date.year(), 4, '-'), (date.month().into(), 2, '-'), (date.day().into(), 2, ' ')]
-    {
-        push_padded(part.into(), width, &mut text);
+    push_two_digits(i64::from(date.year() / 100), &mut text);
+    for (part, separator) in [(date.year(), '-'), (date.month().into(), '-'), (date.day().into(), ' ')] {
+        push_two_digits(part.into(), &mut text);
         text.push(separator);
     }
     push_time(time_of_day(local), &mut text);
@@ -69,6 +83,9 @@ pub(super) fn format_offset(nanos: i64) -> String {
 
 fn push_offset(nanos: i64, text: &mut String) {
     text.push(if nanos < 0 { '-' } else { '+' });
+    if nanos % HOUR == 0 {
+        return push_hours(nanos, text);
+    }
     push_time(nanos, text);
     text.truncate(text.trim_end_matches(":00").len());
 }

@@ -22,6 +22,8 @@ const PAGE_BUCKETS: usize = 16;
 const PAGES_PER_GROUP: usize = Bucket::COUNT.div_ceil(PAGE_BUCKETS);
 /// Up to this many combinations of the codes of several attributes are numbered without a hash table.
 const MAX_DENSE_CODES: usize = 1 << 12;
+/// Traces with a lower hash are offered as exemplars before the others.
+const LIKELY_EXEMPLAR_HASH: u64 = u64::MAX / 16;
 
 /// Caches the most recent step and its time range, because adjacent rows usually start in the same step.
 #[derive(Default)]
@@ -269,8 +271,13 @@ impl SpanAggregator {
         let (grid, max_exemplars) = (self.grid, self.max_exemplars);
         let slice_of = |time_ns| ExemplarSampler::slice_index(&grid, max_exemplars, time_ns);
 
-        for (id, indexes) in columns.traces(rows) {
-            let hash = trace_hash(&id);
+        // Reading an exemplar's labels is expensive, so the likely winners go first, and few are replaced.
+        let mut traces =
+            Vec::from_iter(columns.traces(rows).into_iter().map(|(id, indexes)| (trace_hash(&id), indexes)));
+        let mut likely = Vec::from_iter(traces.extract_if(.., |(hash, _)| *hash < LIKELY_EXEMPLAR_HASH));
+        likely.sort_unstable_by_key(|(hash, _)| *hash);
+
+        for (hash, indexes) in likely.into_iter().chain(traces) {
             let times = starts[indexes.clone()].iter();
             let (first_ns, last_ns) =
                 times.fold((i64::MAX, i64::MIN), |(first, last), time| (first.min(*time), last.max(*time)));
