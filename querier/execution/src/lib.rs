@@ -32,6 +32,12 @@ pub use task::FragmentTask;
 pub use trace::sample;
 pub use workers::{QueryPools, run_parallel};
 
+/// Converts a time, duration or count, saturating at the maximum.
+#[inline]
+fn to_int(number: u64) -> i64 {
+    i64::try_from(number).unwrap_or(i64::MAX)
+}
+
 /// Returns the error for a result that exceeds `limit` bytes.
 fn too_many_bytes(limit: u64) -> Error {
     let message = format!(

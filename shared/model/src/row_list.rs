@@ -30,6 +30,14 @@ pub fn union(mut left: Vec<u32>, right: &[u32]) -> Vec<u32> {
     left
 }
 
+/// Returns the rows that are in both lists. The cost depends mostly on the length of the first.
+#[must_use]
+pub fn intersect(few: &[u32], many: &[u32]) -> Vec<u32> {
+    // In a list without gaps from row 0, each row is at its own index.
+    let contains = |row: &u32| many.get(*row as usize) == Some(row) || many.binary_search(row).is_ok();
+    few.iter().copied().filter(contains).collect()
+}
+
 /// Removes the rows that are in `removed`, which must be a subset of `rows`.
 pub fn subtract(rows: &mut Vec<u32>, removed: &[u32]) {
     let mut removed = removed.iter().peekable();

@@ -254,7 +254,7 @@ impl PartitionRun<'_> {
 
 impl RowSink for PartitionRun<'_> {
     fn push(&mut self, block: &mut dyn RowBlock) -> Result<ControlFlow<()>, Error> {
-        self.pipeline.count_scanned(block.row_count() as u64)?;
+        self.pipeline.count_scanned(block.scanned_rows())?;
         let selected = match &self.pipeline.cluster {
             Some(label) => self.pipeline.selector.select(&mut LabeledBlock { block, label })?,
             None => self.pipeline.selector.select(block)?,

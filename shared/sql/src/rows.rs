@@ -15,6 +15,11 @@ pub trait RowBlock {
     /// Returns the number of rows.
     fn row_count(&self) -> usize;
 
+    /// Returns the number of stored rows that are read to build the block, which count toward the scan limit.
+    fn scanned_rows(&self) -> u64 {
+        self.row_count() as u64
+    }
+
     /// Builds one of the scan's columns, with the type that [`column_type`](crate::schema::column_type)
     /// returns. Text may be [dictionary-encoded](crate::dictionary). `rows` lists the wanted rows in
     /// ascending order, and `None` selects all rows.

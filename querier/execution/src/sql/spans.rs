@@ -17,7 +17,7 @@ use tricord_fragment::FragmentStats;
 use tricord_fragment::sql::{ScanColumn, TableColumn, TableScan, ValueTest};
 use tricord_model::TraceId;
 use tricord_sql::rows::{RowBlock, RowSink, TARGET_BLOCK_ROWS};
-use tricord_storage::traces::{BlockPredicate, DistinctSpans, DistinctSpansVisitor};
+use tricord_storage::traces::{BlockPredicate, DistinctSpans, DistinctSpansVisitor, RollupGroup};
 use tricord_storage::{self as storage, StoreReader};
 use tricord_traceql::spans::SERVICE_NAME;
 use tricord_wire::Error;
@@ -106,6 +106,13 @@ struct SpanScan<'s> {
 }
 
 impl SpanScan<'_> {
+    fn push_counts(&mut self, groups: &[&RollupGroup], is_derived: bool) -> ControlFlow<()> {
+        self.spans += groups.iter().map(|group| group.cells.len() as u64).sum::<u64>();
+        groups
+            .chunks(TARGET_BLOCK_ROWS)
+            .try_for_each(|groups| self.push(&mut RollupRows { groups, is_derived }))
+    }
+
     fn push(&mut self, rows: &mut dyn RowBlock) -> ControlFlow<()> {
         match self.sink.push(rows) {
             Ok(flow) => flow,
@@ -136,10 +143,8 @@ impl DistinctSpansVisitor for SpanScan<'_> {
                 self.spans += spans.len() as u64;
                 self.push(&mut RecordRows(spans))
             })),
-            DistinctSpans::Counts(groups) => {
-                self.spans += groups.iter().map(|group| group.cells.len() as u64).sum::<u64>();
-                Ok(groups.chunks(TARGET_BLOCK_ROWS).try_for_each(|groups| self.push(&mut RollupRows(groups))))
-            }
+            DistinctSpans::Counts(groups) => Ok(self.push_counts(&groups, false)),
+            DistinctSpans::DerivedCounts(groups) => Ok(self.push_counts(&groups, true)),
             DistinctSpans::Block(block) => {
                 self.spans += block.rows().len() as u64;
                 let mut context_texts = std::mem::take(&mut self.context_texts);

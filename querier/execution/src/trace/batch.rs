@@ -86,11 +86,9 @@ impl<'a> ScanBatch<'a> {
         let rows = match self.block() {
             Some(block) => block.rows_in_range(range)?,
             None => {
-                let records = (0..).zip(self.records());
-                records
-                    .filter(|(_, span)| (range.0..=range.1).contains(&span.start_ns))
-                    .map(|(row, _)| row)
-                    .collect()
+                let mut rows = Vec::from_iter(0..self.records().len() as u32);
+                self.retain_in_range(&mut rows, range)?;
+                rows
             }
         };
 

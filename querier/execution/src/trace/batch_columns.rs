@@ -12,10 +12,11 @@ use tricord_traceql::columns::{Dictionary, DictionaryColumn, MemberRows, SpanCol
 use tricord_traceql::spans::{AttributeValues, SERVICE_NAME, SpanSource};
 use tricord_traceql::value::{Kind, Status, Value};
 
+use super::super::to_int;
 use super::batch::{ScanBatch, TraceOutline};
 use super::projection::ProjectedSpans;
 use super::records::{
-    RecordSpans, decode_any_value, parent_id, span_id_value, time_since_start, to_int, trace_id_value,
+    RecordSpans, decode_any_value, parent_id, span_id_value, time_since_start, trace_id_value,
 };
 
 type CellConverter = fn(CellValue<'_>) -> AttributeValues<'_>;

@@ -1,15 +1,15 @@
 //! Matches spans and traces against search conditions, and extracts the fields that the conditions refer to.
 
 use tricord_fragment::trace::{SpanCondition, SpanField, TraceSummary};
-use tricord_model::row_list::{gather, retain_by, union};
+use tricord_model::row_list::{gather, intersect, retain_by, union};
 use tricord_model::{SpanRecord, with_regex_budget};
 use tricord_storage as storage;
 use tricord_storage::traces::{AttributeScope, CellValue, ColumnId, SpanBlock};
 use tricord_traceql::value::format_duration;
 
-use super::super::{Error, invalid};
+use super::super::{Error, invalid, to_int};
 use super::compare::CompiledCondition;
-use super::records::{time_since_start, to_int};
+use super::records::time_since_start;
 use super::view::{
     self, EVENT_ATTRIBUTES, LINK_ATTRIBUTES, RESOURCE_ATTRIBUTES, RawAttribute, SCOPE_ATTRIBUTES,
     ScalarValue, ScalarValues, span,
@@ -180,8 +180,7 @@ fn rows_where(
 
     let mut selected = gather(&span_rows, &members);
     selected.dedup();
-    selected.retain(|row| rows.binary_search(row).is_ok());
-    Ok(selected)
+    Ok(intersect(&selected, rows))
 }
 
 /// Returns the values that a Jaeger tag search finds in an attribute.

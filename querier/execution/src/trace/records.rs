@@ -10,14 +10,11 @@ use tricord_traceql::ast::{Attribute, Intrinsic, Scope};
 use tricord_traceql::spans::{AttributeValues, SERVICE_NAME, SpanHeader, SpanSource};
 use tricord_traceql::value::{Kind, Status, Value, format_duration};
 
+use super::super::to_int;
 use super::view::{self, ScalarValue, ScalarValues, span};
 
 /// The span records of one trace, or a single span.
 pub(super) struct RecordSpans<'a>(pub(super) &'a [SpanRecord]);
-
-pub(super) fn to_int(number: u64) -> i64 {
-    i64::try_from(number).unwrap_or(i64::MAX)
-}
 
 pub(super) fn span_id_value(bytes: &[u8]) -> Value<'static> {
     Value::Text(hex::encode(bytes).into())

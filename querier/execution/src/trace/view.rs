@@ -4,12 +4,13 @@
 use serde_json::Value;
 use smallvec::SmallVec;
 pub(super) use tricord_model::protobuf::{ProtoFields, bytes, messages, number, text};
+use tricord_storage::traces::AttributeScope;
 
 /// Field numbers of `opentelemetry.proto.trace.v1.Span`.
 pub(super) mod span {
-    use super::{bytes, number, text};
+    use super::{AttributeScope, bytes, number, text};
 
-    pub(in super::super) const ATTRIBUTES: u32 = 9;
+    pub(in super::super) const ATTRIBUTES: u32 = AttributeScope::Span.field_number();
     pub(in super::super) const EVENTS: u32 = 11;
     pub(in super::super) const LINKS: u32 = 13;
     const STATE: u32 = 3;
@@ -69,14 +70,10 @@ pub(super) mod span {
     }
 }
 
-/// Field number of the attributes of a resource.
-pub(super) const RESOURCE_ATTRIBUTES: u32 = 1;
-/// Field number of the attributes of an instrumentation scope.
-pub(super) const SCOPE_ATTRIBUTES: u32 = 3;
-/// Field number of the attributes of an event.
-pub(super) const EVENT_ATTRIBUTES: u32 = 3;
-/// Field number of the attributes of a link.
-pub(super) const LINK_ATTRIBUTES: u32 = 4;
+pub(super) const RESOURCE_ATTRIBUTES: u32 = AttributeScope::Resource.field_number();
+pub(super) const SCOPE_ATTRIBUTES: u32 = AttributeScope::Instrumentation.field_number();
+pub(super) const EVENT_ATTRIBUTES: u32 = AttributeScope::Event.field_number();
+pub(super) const LINK_ATTRIBUTES: u32 = AttributeScope::Link.field_number();
 
 /// An encoded `KeyValue` with its key and its encoded value.
 #[derive(Clone, Copy, Debug)]

@@ -85,13 +85,15 @@ impl ShardSources {
     }
 
     /// Returns whether a source has span blocks that an older release stored without columns.
-    fn has_outdated_spans(&self, core: &StoreCore) -> Result<bool, Error> {
+    fn has_outdated_spans(&self, core: &StoreCore, source: (i64, ManifestEntry)) -> Result<bool, Error> {
+        if source.1.records[Signal::Traces] == 0 {
+            return Ok(false);
+        }
+
         let input = self.open(core);
-        for source in self.sources.iter().filter(|(_, entry)| entry.records[Signal::Traces] > 0) {
-            for tenant in self.tenants(core)? {
-                if input.reader(*source, &tenant).has_empty_span_filter()? {
-                    return Ok(true);
-                }
+        for tenant in self.tenants(core)? {
+            if input.reader(source, &tenant).has_empty_span_filter()? {
+                return Ok(true);
             }
         }
         Ok(false)
@@ -250,7 +252,7 @@ fn group_by_range(
                 continue;
             }
 
-            let is_single = sources.len() == 1;
+            let only_source = sources.first().copied().filter(|_| sources.len() == 1);
             if !is_month {
                 // The output sorts after all generations of the first window, so it must replace all of them.
                 let first_window_len = sources.partition_point(|(window_ms, _)| *window_ms == start_ms);
@@ -259,7 +261,7 @@ fn group_by_range(
 
             // If the check fails, so will the compaction, which reports the error.
             let shard = ShardSources { handle: Arc::clone(&handle), sources, tombstones: tombstones.clone() };
-            if !is_single || shard.has_outdated_spans(core).unwrap_or(true) {
+            if only_source.is_none_or(|source| shard.has_outdated_spans(core, source).unwrap_or(true)) {
                 group.ready.push(shard);
             }
         }

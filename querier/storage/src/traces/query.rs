@@ -27,6 +27,8 @@ pub enum DistinctSpans<'a> {
     Block(Box<SpanBlock<'a>>),
     /// The counts of spans that all have a weight of 1. An empty service name means that there is none.
     Counts(Vec<&'a RollupGroup>),
+    /// Like [`DistinctSpans::Counts`], but computed from the spans instead of a stored roll-up.
+    DerivedCounts(Vec<&'a RollupGroup>),
 }
 
 /// Receives the spans of [`crate::StoreReader::scan_distinct_spans`].

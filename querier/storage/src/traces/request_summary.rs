@@ -152,7 +152,7 @@ impl DistinctSpansVisitor for RequestSummaryBuilder {
             DistinctSpans::Records(spans) => spans.iter().for_each(|span| self.add_record(span)),
             DistinctSpans::Block(block) => self.add_block(&block)?,
             // The scan allows no roll-ups.
-            DistinctSpans::Counts(_) => {}
+            DistinctSpans::Counts(_) | DistinctSpans::DerivedCounts(_) => {}
         }
         Ok(ControlFlow::Continue(()))
     }

@@ -16,7 +16,8 @@ use tricord_wire::Error;
 
 use super::super::columns::{dictionary_array, integer_array, text_array, time_array, unknown_column};
 use super::contexts::ContextTexts;
-use super::records::{id_array, span_text, to_integer, valid_parent};
+use super::records::{id_array, span_text, valid_parent};
+use crate::to_int;
 
 /// If a dictionary has this many times more values than the wanted rows, only their values are converted to text.
 const FEW_ROWS_DIVISOR: usize = 4;
@@ -101,7 +102,7 @@ impl<'b, 'a> BlockRows<'b, 'a> {
             ScanColumn::Member(..) => return Err(unknown_column(column).into()),
             ScanColumn::Table(table_column) => table_column,
         };
-        let integers = |values: Vec<u64>| -> Vec<i64> { values.into_iter().map(to_integer).collect() };
+        let integers = |values: Vec<u64>| -> Vec<i64> { values.into_iter().map(to_int).collect() };
 
         Ok(match table_column {
             TableColumn::Time | TableColumn::TimeNs => {

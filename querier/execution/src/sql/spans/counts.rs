@@ -33,21 +33,31 @@ pub(super) fn required_resolution(scan: &TableScan, service: Option<&str>) -> Op
 }
 
 /// One row for each group of a roll-up.
-pub(super) struct RollupRows<'a>(pub(super) &'a [&'a RollupGroup]);
+pub(super) struct RollupRows<'a> {
+    pub(super) groups: &'a [&'a RollupGroup],
+    /// Whether the counts come from the spans. They then cost as many rows, whether they were cached or not.
+    pub(super) is_derived: bool,
+}
+
+fn span_count(group: &RollupGroup) -> u64 {
+    group.cells.iter().map(|(_, spans)| spans).sum()
+}
 
 impl RowBlock for RollupRows<'_> {
     fn row_count(&self) -> usize {
-        self.0.len()
+        self.groups.len()
+    }
+
+    fn scanned_rows(&self) -> u64 {
+        self.groups.iter().map(|group| if self.is_derived { span_count(group) } else { 1 }).sum()
     }
 
     fn column(&mut self, column: &ScanColumn, rows: Option<&[u32]>) -> Result<ArrayRef, Error> {
-        let all_groups = self.0;
-        let rows = row_indexes(rows, self.0.len());
+        let all_groups = self.groups;
+        let rows = row_indexes(rows, all_groups.len());
         let groups = rows.iter().map(|row| all_groups[*row as usize]);
         Ok(match column {
-            ScanColumn::RowCount => integer_array(
-                groups.map(|group| group.cells.iter().map(|(_, spans)| *spans as i64).sum::<i64>()).collect(),
-            ),
+            ScanColumn::RowCount => integer_array(groups.map(|group| span_count(group) as i64).collect()),
             ScanColumn::Table(TableColumn::ServiceName) => {
                 text_array(groups.map(|group| Some(&*group.key.service).filter(|name| !name.is_empty())))
             }

@@ -10,6 +10,7 @@ use tricord_model::{SpanRecord, span_weight};
 use tricord_sql::datafusion::arrow::array::{ArrayRef, StringViewBuilder};
 use tricord_sql::json;
 use tricord_sql::rows::RowBlock;
+use tricord_storage::traces::AttributeScope;
 use tricord_traceql::spans::SERVICE_NAME;
 use tricord_traceql::value::{Kind, Status};
 use tricord_wire::Error;
@@ -17,19 +18,18 @@ use tricord_wire::Error;
 use super::super::columns::{
     dictionary_array, integer_array, row_indexes, text_array, time_array, unknown_column,
 };
+use crate::to_int;
 
 /// Field numbers of `opentelemetry.proto.trace.v1.Span`.
 const TRACE_STATE: u32 = 3;
 const PARENT: u32 = 4;
 const NAME: u32 = 5;
 const KIND: u32 = 6;
-const ATTRIBUTES: u32 = 9;
+const ATTRIBUTES: u32 = AttributeScope::Span.field_number();
 const STATUS: u32 = 15;
 /// Field numbers of `opentelemetry.proto.trace.v1.Status`.
 const STATUS_MESSAGE: u32 = 2;
 const STATUS_CODE: u32 = 3;
-/// Field number of the attributes of a resource.
-const RESOURCE_ATTRIBUTES: u32 = 1;
 
 /// The part of a span from which a column is computed.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -63,7 +63,7 @@ pub(super) fn context_text<'a>(
     resource: &'a [u8],
     scope: &[u8],
 ) -> Option<Cow<'a, str>> {
-    let attributes = messages(resource, RESOURCE_ATTRIBUTES);
+    let attributes = messages(resource, AttributeScope::Resource.field_number());
     match column {
         ScanColumn::Table(TableColumn::ServiceName) => json::attribute_text(attributes, SERVICE_NAME),
         ScanColumn::Table(TableColumn::Resource) => Some(json::attributes_json(attributes).into()),
@@ -106,10 +106,6 @@ pub(super) fn valid_parent(parent: Option<[u8; 8]>) -> Option<[u8; 8]> {
     parent.filter(|id| *id != [0; 8])
 }
 
-pub(super) fn to_integer(number: u64) -> i64 {
-    i64::try_from(number).unwrap_or(i64::MAX)
-}
-
 /// Builds a column of IDs of at most 16 bytes, as lowercase hex digits.
 pub(super) fn id_array<const N: usize>(ids: impl Iterator<Item = Option<[u8; N]>>) -> ArrayRef {
     let mut builder = StringViewBuilder::with_capacity(ids.size_hint().0);
@@ -139,13 +135,13 @@ impl RowBlock for RecordRows<'_> {
             (ColumnSource::Message, _) => text_array(spans.map(|span| span_text(column, &span.span))),
             (_, ScanColumn::RowCount) => integer_array(vec![1; rows.len()]),
             (_, ScanColumn::Table(time @ (TableColumn::Time | TableColumn::TimeNs))) => {
-                time_array(*time, spans.map(|span| to_integer(span.start_ns)).collect())
+                time_array(*time, spans.map(|span| to_int(span.start_ns)).collect())
             }
-            (_, ScanColumn::Table(TableColumn::DurationNs)) => integer_array(
-                spans.map(|span| to_integer(span.end_ns.saturating_sub(span.start_ns))).collect(),
-            ),
+            (_, ScanColumn::Table(TableColumn::DurationNs)) => {
+                integer_array(spans.map(|span| to_int(span.end_ns.saturating_sub(span.start_ns))).collect())
+            }
             (_, ScanColumn::Table(TableColumn::Weight)) => {
-                integer_array(spans.map(|span| to_integer(head_weight(span))).collect())
+                integer_array(spans.map(|span| to_int(head_weight(span))).collect())
             }
             (_, ScanColumn::Table(TableColumn::TraceId)) => id_array(spans.map(|span| Some(span.trace_id.0))),
             (_, ScanColumn::Table(TableColumn::SpanId)) => id_array(spans.map(|span| Some(span.span_id))),

@@ -26,10 +26,12 @@ type RowCounts = BTreeMap<Vec<Option<String>>, i64>;
 struct CountingSink<'a> {
     columns: &'a [ScanColumn],
     rows: RowCounts,
+    scanned_rows: u64,
 }
 
 impl RowSink for CountingSink<'_> {
     fn push(&mut self, block: &mut dyn RowBlock) -> Result<ControlFlow<()>, Error> {
+        self.scanned_rows += block.scanned_rows();
         let mut rows: Vec<(Vec<Option<String>>, i64)> = vec![(Vec::new(), 1); block.row_count()];
         let odd_rows: Vec<u32> = (1..rows.len() as u32).step_by(2).collect();
         for column in self.columns {
@@ -130,14 +132,14 @@ fn open_store(dir: &tempfile::TempDir) -> Arc<Store> {
 }
 
 /// Runs a scan and keeps the rows that satisfy its conditions, which must be on its first column.
-fn run(store: &Arc<Store>, table_scan: &TableScan) -> RowCounts {
-    let mut sink = CountingSink { columns: &table_scan.columns, rows: RowCounts::new() };
+fn run<'a>(store: &Arc<Store>, table_scan: &'a TableScan) -> CountingSink<'a> {
+    let mut sink = CountingSink { columns: &table_scan.columns, rows: RowCounts::new(), scanned_rows: 0 };
     scan(&store.reader(&[SHARD], &Tenant::default(), 0), table_scan, &block_predicate(table_scan), &mut sink)
         .unwrap();
     for condition in &table_scan.conditions {
         sink.rows.retain(|values, _| condition.test.accepts(values[0].as_deref()));
     }
-    sink.rows
+    sink
 }
 
 /// Returns scans, each with the number of spans that it selects if that number is easy to state.
@@ -200,10 +202,25 @@ fn blocks_rollups_and_duplicates_give_the_same_rows_as_memory() {
         }
         write(&mixed, &spans[2300..]);
         for (table_scan, expected_count) in scans() {
-            let expected = run(&memory, &table_scan);
+            let expected = run(&memory, &table_scan).rows;
             let count: i64 = expected.values().sum();
             assert!(expected_count.map_or(count > 0, |expected| expected == count), "{count} {table_scan:?}");
-            assert!(run(&mixed, &table_scan) == expected, "{table_scan:?}");
+            assert!(run(&mixed, &table_scan).rows == expected, "{table_scan:?}");
         }
+    }
+}
+
+#[test]
+fn counts_without_a_rollup_charge_their_spans_to_the_scan_limit() {
+    let dir = tempfile::tempdir().unwrap();
+    let store = open_store(&dir);
+    // The roll-up weights head-sampled spans, so SQL cannot use it.
+    write(&store, &Vec::from_iter((0..SPAN_COUNT).map(|number| span(number, true))));
+    store.flush().unwrap();
+
+    let columns = vec![ScanColumn::Table(TableColumn::Name), ScanColumn::RowCount];
+    let counts = TableScan { columns, ..scans().remove(0).0 };
+    for _cached in [false, true] {
+        assert_eq!(run(&store, &counts).scanned_rows, SPAN_COUNT);
     }
 }

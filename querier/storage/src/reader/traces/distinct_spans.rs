@@ -54,7 +54,7 @@ impl StoreReader {
 
             let counts = std::mem::take(&mut scan.derived_counts);
             let groups = counts.iter().flat_map(|counts| &**counts).flat_map(|counts| &counts.groups);
-            scan.emit(DistinctSpans::Counts(groups.collect()))?;
+            scan.emit(DistinctSpans::DerivedCounts(groups.collect()))?;
         }
         Ok(())
     }

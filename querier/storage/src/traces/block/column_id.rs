@@ -24,15 +24,20 @@ impl AttributeScope {
     /// All scopes.
     pub const ALL: [Self; 5] = [Self::Span, Self::Resource, Self::Instrumentation, Self::Event, Self::Link];
 
-    /// Iterates over the keys and encoded values of the attributes in a message of this kind.
-    pub fn attributes(self, message: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
-        let number = match self {
+    /// Returns the field number of the attributes in a message of this kind.
+    #[must_use]
+    pub const fn field_number(self) -> u32 {
+        match self {
             Self::Span => 9,
             Self::Resource => 1,
             Self::Instrumentation | Self::Event => 3,
             Self::Link => 4,
-        };
-        protobuf::messages(message, number).map(key_and_value)
+        }
+    }
+
+    /// Iterates over the keys and encoded values of the attributes in a message of this kind.
+    pub fn attributes(self, message: &[u8]) -> impl Iterator<Item = (&[u8], &[u8])> {
+        protobuf::messages(message, self.field_number()).map(key_and_value)
     }
 
     /// Iterates over the keys of the attributes that a span has in this scope.

@@ -3,12 +3,15 @@
 //! Every query reads spans through these columns, whether a value is stored in a string column, a context or a
 //! remainder. Only this module and the decoder of complete spans know about the verbatim rows of older releases.
 
+use std::any::TypeId;
+use std::hash::BuildHasher;
 use std::sync::Arc;
 
 use foldhash::HashSet;
+use foldhash::quality::FixedState;
 use tricord_model::protobuf::key_and_value;
-use tricord_model::row_list::{gather, retain_by};
-use xxhash_rust::xxh3::{xxh3_64_with_seed, xxh3_128_with_seed};
+use tricord_model::row_list::{gather, intersect, retain_by};
+use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 use super::column_id::{AttributeScope, ColumnId};
 use super::context::ServiceTag;
@@ -73,18 +76,17 @@ impl SpanBlock<'_> {
     }
 
     /// Returns another form of a column, which is cached like the column. `convert` also returns its size in bytes. A
-    /// column can have only one such form.
+    /// column can have only one form of each type.
     pub fn converted_column<T: Clone + Send + Sync + 'static>(
         &self,
         id: ColumnId<'_>,
         convert: impl FnOnce(&SpanColumn) -> (T, usize),
     ) -> Result<T, Error> {
-        let (field, key) = id.name();
         let load = || {
             let (value, bytes) = convert(&*self.column(id)?);
             Ok(ConvertedColumn { value, bytes })
         };
-        Ok(self.cached(id.scope(), (&format!("converted {field}"), key), load)?.value.clone())
+        Ok(self.cached(id.scope(), id.name(), load)?.value.clone())
     }
 
     /// Returns the stored rows that may belong to a service.
@@ -184,7 +186,8 @@ impl SpanBlock<'_> {
         (field, key): (&str, &str),
         load: impl FnOnce() -> Result<T, Error>,
     ) -> Result<Arc<T>, Error> {
-        let name_hash = xxh3_128_with_seed(key.as_bytes(), xxh3_64_with_seed(field.as_bytes(), scope as u64));
+        let seed = FixedState::default().hash_one((TypeId::of::<T>(), scope as u8, field));
+        let name_hash = xxh3_128_with_seed(key.as_bytes(), seed);
         let loaded = self.loaded.borrow().get(&name_hash).cloned();
         if let Some(value) = loaded.and_then(|value| value.downcast().ok()) {
             return Ok(value);
@@ -257,13 +260,6 @@ impl SpanBlock<'_> {
         Ok(remainders
             .flat_map(move |(row, remainder)| scope.messages(remainder).map(move |member| (row, member))))
     }
-}
-
-/// Returns the rows that are in both lists. The cost depends mostly on the length of the first.
-pub(super) fn intersect(few: &[u32], many: &[u32]) -> Vec<u32> {
-    // In a list without gaps from row 0, each row is at its own index.
-    let contains = |row: &u32| many.get(*row as usize) == Some(row) || many.binary_search(row).is_ok();
-    few.iter().copied().filter(contains).collect()
 }
 
 fn context_message(context: &SpanContext, scope: AttributeScope) -> &[u8] {

@@ -6,12 +6,11 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use foldhash::HashMap;
-use tricord_model::row_list::{gather, retain_by};
+use tricord_model::row_list::{gather, intersect, retain_by};
 use tricord_model::{HeadSampling, SpanRecord, TraceId};
 
 use super::super::spans::{StartTimeBounds, bounds};
 use super::column_directory::ColumnDirectory;
-use super::columns::intersect;
 use super::remainders::Remainders;
 use super::write::{PARENT_NONE, PARENT_NOT_IN_BLOCK};
 use super::{
