@@ -4,6 +4,8 @@
 //! its own timestamp. A late increment is also added, and the updated total is written one millisecond after
 //! the latest total.
 
+mod resolution;
+
 use std::sync::{Arc, LazyLock};
 
 use tricord_model::{CounterResetHint, FloatHistogram, Sample, SampleValue, is_stale};
@@ -51,13 +53,14 @@ pub(crate) enum DeltaOutcome {
 /// Adds an increment to the running total, or starts a total if `state` is `None`.
 pub(crate) fn add_increment(state: &mut Option<DeltaState>, increment: &Sample) -> DeltaOutcome {
     let Sample { t_ms, start_ms, value } = increment;
+    let value = &resolution::normalize(value);
     let Some(previous) = state else {
         if !is_stale_marker(value) {
             let counted = Arc::new(CountedIntervals::default());
             let new = DeltaState { start_ms: *start_ms, end_ms: *t_ms, total: value.clone(), counted };
             Arc::make_mut(&mut state.insert(new).counted).insert(increment);
         }
-        return DeltaOutcome::Total(increment.clone());
+        return DeltaOutcome::Total(Sample { value: value.clone(), ..*increment });
     };
 
     let is_late = *t_ms <= previous.end_ms;
@@ -80,15 +83,18 @@ pub(crate) fn add_increment(state: &mut Option<DeltaState>, increment: &Sample) 
         IntervalStatus::Ambiguous(reason) => return DeltaOutcome::Rejected(reason),
     }
 
-    match sum_values(&previous.total, value) {
-        Some(total) => previous.total = total,
+    let age_ms = t_ms.saturating_sub(previous.start_ms);
+    match sum_values(&previous.total, value).map(|sum| resolution::limit_buckets(sum, value)) {
+        Some(sum) if is_late || !resolution::should_restart(&sum, &increment.value, age_ms) => {
+            previous.total = sum
+        }
         None if is_late => {
             return DeltaOutcome::Rejected(
                 "increment is late and its value type differs from the running total",
             );
         }
-        // A change of value type starts a new total.
-        None => (previous.start_ms, previous.total) = (*start_ms, value.clone()),
+        // A finer bucket layout or a change of value type starts a new total.
+        _ => (previous.start_ms, previous.total) = (previous.end_ms.max(*start_ms), value.clone()),
     }
 
     Arc::make_mut(&mut previous.counted).insert(increment);

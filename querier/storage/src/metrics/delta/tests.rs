@@ -1,5 +1,7 @@
 //! Tests for the conversion of delta samples to cumulative totals.
 
+mod accuracy;
+
 use tricord_model::BucketSpan;
 
 use super::*;
