@@ -8,7 +8,8 @@
 //! |---|---|
 //! | Counter | Both sides of each reset |
 //! | Gauge | The minimum and maximum, both sides of a decrease if it is the only one, and the sum and count of the rest |
-//! | Native histogram | Both sides of each reset or layout change |
+//! | Counter histogram | Both sides of each reset or layout change |
+//! | Gauge histogram | All samples |
 
 mod buckets;
 mod interval;

@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use tricord_model::downsampling::{DroppedSamples, interval_start};
-use tricord_model::{CounterResetHint, FloatHistogram, SeriesPoints, is_stale};
+use tricord_model::{CounterResetHint, SeriesPoints, is_stale};
 use tricord_series::KahanSum;
 use tricord_series::histogram::stored_reset_hint;
 
@@ -48,7 +48,7 @@ pub(super) fn choose(
 }
 
 /// Returns whether the sample at `index` and its predecessor must both be kept: at a stale marker, a counter
-/// reset, or a change of the sample type or histogram layout.
+/// reset, a change of the sample type or histogram layout, or a gauge histogram, which its neighbors do not imply.
 #[inline]
 pub(super) fn is_discontinuity(points: &SeriesPoints, index: usize, is_counter: bool) -> bool {
     let has_new_start =
@@ -62,18 +62,11 @@ pub(super) fn is_discontinuity(points: &SeriesPoints, index: usize, is_counter: 
                 false => is_stale(previous) || is_stale(current),
             }
         }
-        (Some(previous), Some(current)) if is_gauge(previous) && is_gauge(current) => {
-            is_stale(previous.sum) || is_stale(current.sum)
-        }
         (Some(previous), Some(current)) => {
             has_new_start() || stored_reset_hint(Some(&**previous), current) != CounterResetHint::NotReset
         }
         _ => true,
     }
-}
-
-fn is_gauge(histogram: &FloatHistogram) -> bool {
-    histogram.counter_reset_hint == CounterResetHint::Gauge
 }
 
 /// Keeps the first minimum and the first maximum of the floats in `samples`. Like `min_over_time` and

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use proptest::prelude::*;
 use tricord_model::time_units::{HOUR_MS, MINUTE_MS};
-use tricord_model::{BucketSpan, FloatHistogram, STALE_NAN, Sample, SampleValue, is_stale};
+use tricord_model::{BucketSpan, CounterResetHint, FloatHistogram, STALE_NAN, Sample, SampleValue, is_stale};
 
 use super::*;
 use crate::eval::{EvalOptions, NoRemoteParts, evaluate};
@@ -240,4 +240,26 @@ fn native_histograms_keep_resets_and_quantiles() {
     ] {
         assert_close(&downsampled.values(query, steps), &raw.values(query, steps), 0.01);
     }
+}
+
+#[test]
+fn gauge_histograms_keep_their_totals_and_spikes() {
+    let sample = |sample: Sample| {
+        let histogram = FloatHistogram {
+            counter_reset_hint: CounterResetHint::Gauge,
+            count: 10.0,
+            positive_spans: vec![BucketSpan {
+                offset: if sample.t_ms / 15_000 == 90 { 4 } else { 0 },
+                length: 1,
+            }],
+            positive_buckets: vec![10.0],
+            ..FloatHistogram::default()
+        };
+        Sample { value: SampleValue::Histogram(Arc::new(histogram)), ..sample }
+    };
+    let downsampled = TestSeries::new("latency", scraped(1, |_| 0.0).map(sample)).downsampled(5, HOUR_MS);
+
+    let value = |query: &str| downsampled.values(query, EvalGrid::instant(HOUR_MS));
+    assert_eq!(value("histogram_count(sum_over_time(latency[1h]))"), [Some(2400.0)]);
+    assert_close(&value("histogram_quantile(1, sum_over_time(latency[1h]))"), &[Some(16.0)], 1e-9);
 }
