@@ -19,7 +19,7 @@ use crate::Error;
 /// than they save in space.
 const ZSTD_LEVEL: i32 = 1;
 /// The maximum decompressed size of a block. A larger length field indicates corruption.
-const MAX_DECOMPRESSED_BYTES: usize = 64 << 20;
+pub(crate) const MAX_DECOMPRESSED_BYTES: usize = 64 << 20;
 
 /// Returns a block that consists of `version`, the length of `body`, and `body` compressed with zstd.
 pub fn compress_block(version: u8, body: &[u8]) -> Result<Vec<u8>, Error> {

@@ -4,6 +4,7 @@
 //! Windows are stored in two column families under the same prefix, `class, window, generation`. The index is
 //! ingested first, followed by the data, which includes the manifest entries that commit the generation.
 
+use tricord_model::logs::frame;
 use tricord_model::{Seq, ShardId, Tenant, TraceId};
 use tricord_rocks::ColumnFamilySpec;
 
@@ -25,6 +26,8 @@ pub(crate) const FAMILIES: [ColumnFamilySpec; 3] = [
 
 /// At least two span blocks below this size fit into one SST block.
 pub(crate) const TINY_SPAN_BLOCK_BYTES: usize = 8 << 10;
+/// The size of the part of a block that is compressed to estimate the gain for the whole block.
+const COMPRESSION_SAMPLE_BYTES: usize = 4 << 10;
 
 /// The length of a generation's key prefix.
 pub(crate) const GENERATION_BYTES: usize = 13;
@@ -117,11 +120,28 @@ pub(crate) fn block_number(key: &[u8]) -> Result<u32, Error> {
     Ok(u32::from_be_bytes(*number))
 }
 
-/// Returns whether a pair in `data` is a span block that should be compressed together with its neighbors.
-pub(crate) fn is_tiny_span_block(key: &[u8], value: &[u8]) -> bool {
+/// Returns whether a pair in `data` benefits from compression by RocksDB: a span block that is too small to compress
+/// separately, or a block with many rare names.
+pub(crate) fn is_compressible_block(key: &[u8], value: &[u8]) -> bool {
     // The tenant's terminator and the section precede the block number.
     let section = &key[..key.len().saturating_sub(size_of::<u32>())];
-    section.ends_with(&[0, KeySection::Spans as u8]) && value.len() < TINY_SPAN_BLOCK_BYTES
+    let is_tiny = section.ends_with(&[0, KeySection::Spans as u8]) && value.len() < TINY_SPAN_BLOCK_BYTES;
+    is_tiny || has_many_rare_names(section, value)
+}
+
+/// Returns whether at least the last quarter of a span or log block consists of the columns of rare names, such as
+/// IDs that are used as keys. Each name has a frame of its own, and such short frames are not compressed.
+/// `section` is the block's key without its number.
+pub(crate) fn has_many_rare_names(section: &[u8], block: &[u8]) -> bool {
+    let has_columns =
+        [KeySection::Spans, KeySection::LogTexts].into_iter().any(|kind| section.ends_with(&[0, kind as u8]));
+    let sample = block[block.len() / 4 * 3..].get(..COMPRESSION_SAMPLE_BYTES).filter(|_| has_columns);
+
+    sample.is_some_and(|sample| {
+        let mut compressed = Vec::new();
+        frame::write(1, sample, &mut compressed);
+        compressed.len() < sample.len() / 4 * 3
+    })
 }
 
 /// Encodes a timestamp with its sign bit flipped, so that byte order matches numeric order.

@@ -7,6 +7,7 @@ use super::ColdBucket;
 use super::object::{ObjectPath, append_checksum};
 use super::page::{PageDescriptor, PageLocation, build_filter, encode_page, section_len};
 use crate::Error;
+use crate::block::MAX_DECOMPRESSED_BYTES;
 use crate::keys::{self, KeySection, KeyValue};
 use crate::manifest::{ColdObject, SEGMENT_BYTES};
 
@@ -63,7 +64,9 @@ impl<'a> ObjectWriter<'a> {
         let has_tiny_span_blocks = is_section(KeySection::Spans)
             && pairs.iter().any(|(_, value)| value.len() < keys::TINY_SPAN_BLOCK_BYTES)
             && pairs.iter().all(|(_, value)| value.len() < PAGE_BYTES);
-        let page = encode_page(pairs, family == keys::INDEX || has_tiny_span_blocks)?;
+        let has_rare_names = pairs.iter().any(|(_, value)| keys::has_many_rare_names(section, value))
+            && pairs.iter().all(|(_, value)| value.len() < MAX_DECOMPRESSED_BYTES / 2);
+        let page = encode_page(pairs, family == keys::INDEX || has_tiny_span_blocks || has_rare_names)?;
 
         // A trace search reads the long spans of all days, and a trace lookup reads the trace index of all
         // days. Neither may need a request for a day that has nothing for it.

@@ -133,7 +133,7 @@ impl<'a> FlushWriter<'a> {
             output.index = index_file;
         }
 
-        data.compress_if_worthwhile(keys::is_tiny_span_block);
+        data.compress_if_worthwhile(keys::is_compressible_block);
         output.bytes += data.finish()?;
         Ok(output)
     }

@@ -117,7 +117,7 @@ impl<'a> RollingSstWriter<'a> {
             file.put(key, value);
         }
 
-        file.compress_if_worthwhile(keys::is_tiny_span_block);
+        file.compress_if_worthwhile(keys::is_compressible_block);
         self.written_bytes += file.finish()?;
         Ok(())
     }
@@ -167,15 +167,18 @@ impl<'a> RollingSstWriter<'a> {
 
 #[cfg(test)]
 mod tests {
+    use rand::rngs::StdRng;
+    use rand::{RngCore, SeedableRng};
     use tricord_rocks::RocksOptions;
 
     use super::*;
 
     #[test]
-    fn only_files_with_many_tiny_span_blocks_are_compressed() {
+    fn only_files_with_many_compressible_blocks_are_compressed() {
         for (section, block_bytes, is_compressed) in [
             (KeySection::Spans, 1 << 10, true),
             (KeySection::Spans, 16 << 10, false),
+            (KeySection::Spans, 64 << 10, true),
             (KeySection::Values, 1 << 10, false),
         ] {
             let dir = tempfile::tempdir().unwrap();
@@ -185,7 +188,12 @@ mod tests {
             let mut writer = RollingSstWriter::new(&rocks, keys::DATA, dir.path().join("merge"), 0);
             writer.put_block(b"a\0", KeySection::Spans, 0, vec![7; 100]).unwrap();
             for number in 0..20 {
-                writer.put_block(b"b\0", section, number, vec![7; block_bytes]).unwrap();
+                // The random bytes simulate compressed columns.
+                let mut block = vec![7; block_bytes];
+                if let Some(columns) = block.get_mut(8 << 10..16 << 10) {
+                    StdRng::seed_from_u64(number.into()).fill_bytes(columns);
+                }
+                writer.put_block(b"b\0", section, number, block).unwrap();
             }
 
             let file_bytes = writer.ingest().unwrap() as usize;

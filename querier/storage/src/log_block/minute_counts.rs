@@ -25,6 +25,8 @@ const VERSION: u8 = 1;
 pub const MINUTE_NS: i64 = 60_000_000_000;
 /// Blocks with more distinct levels get no counts, because such values are unlikely to be used for grouping.
 const MAX_LEVELS: usize = 64;
+/// Blocks with more metadata names get no counts, which would store every name a second time.
+const MAX_NAMES: usize = 4096;
 /// The minimum average number of rows per count. With fewer, reading the rows is just as fast.
 const MIN_ROWS_PER_COUNT: usize = 3;
 /// Counts up to this size are stored uncompressed, because a volume query over a day reads the counts of
@@ -133,8 +135,12 @@ fn minute_index(time_ns: i64) -> i64 {
     time_ns.div_euclid(MINUTE_NS) + i64::from(time_ns.rem_euclid(MINUTE_NS) != 0)
 }
 
-/// Appends the counts for sorted rows, or nothing if there are too many levels or too few rows per count.
+/// Appends the counts for sorted rows, or nothing if there are too many names or levels, or too few rows per count.
 pub(super) fn write(names: &[String], rows: &[BlockRow<'_>], compression: Compression, out: &mut Vec<u8>) {
+    if names.len() > MAX_NAMES {
+        return;
+    }
+
     // An uncompressed block is so small that opening it costs more than reading its rows.
     let max_entries =
         if compression == Compression::None { rows.len() } else { rows.len() / MIN_ROWS_PER_COUNT };

@@ -48,10 +48,13 @@ impl TestNode {
         records: &[TestLogRecord],
         now_ms: i64,
     ) -> WriteCounts {
+        self.write_encoded_logs(tenant, shard, &encode_batch(records), now_ms)
+    }
+
+    fn write_encoded_logs(&self, tenant: &Tenant, shard: u32, batch: &[u8], now_ms: i64) -> WriteCounts {
         let (store, shard) = (self.store(), ShardId(shard));
         store.store_epoch(shard, Epoch(1)).unwrap();
-        let batch = encode_batch(records);
-        let view = BatchView::read(&batch).unwrap();
+        let view = BatchView::read(batch).unwrap();
         let validated = store.validate(shard, tenant, view, now_ms).unwrap();
         if !validated.is_empty {
             let seq = store.position(shard).seq.next();
@@ -137,6 +140,29 @@ fn flush_in_several_groups_keeps_all_records_in_order() {
     }
     assert_eq!(node.store().flush().unwrap().logs, 140);
     assert_eq!(node.query_logs(&match_all_query()), sorted(all));
+}
+
+#[test]
+fn ids_as_metadata_names_take_little_space() {
+    const RECORDS: u64 = 5_000;
+    let mut chunk = LogsWriter::new();
+    for record in 0..RECORDS {
+        let id = record.wrapping_mul(0x9e37_79b9_7f4a_7c15) % 1_000_000_000;
+        let names = ["amount", "price"].map(|field| format!("items_{id}_{field}"));
+        let metadata = [(names[0].as_str(), "3"), (names[1].as_str(), "42")];
+        let time_ns = (DAY_START_MS + record as i64) * NANOS_PER_MS;
+        chunk
+            .push(&[("app", "a"), ("job", "test")], &LogRow { time_ns, line: "priced", metadata: &metadata });
+    }
+    let mut batch = tricord_model::BatchWriter::default();
+    batch.push_log_chunk(&chunk.finish());
+
+    let node = TestNode::new();
+    node.write_encoded_logs(&Tenant::default(), 0, &batch.finish(), LATER_MS);
+    let report = node.store().flush().unwrap();
+
+    assert_eq!(report.logs, RECORDS);
+    assert!(report.bytes < 20 * RECORDS, "{} bytes", report.bytes);
 }
 
 #[test]

@@ -314,7 +314,7 @@ impl<'a> SnapshotInstaller<'a> {
             let mut staged = StagedFiles::new(family);
             let mut file = staged.create(&self.core.rocks, &path)?;
             pairs.drain(..).for_each(|(key, value)| file.put(key, value));
-            file.compress_if_worthwhile(keys::is_tiny_span_block);
+            file.compress_if_worthwhile(keys::is_compressible_block);
             file.finish()?;
             staged.ingest(&self.core.rocks)?;
         }
