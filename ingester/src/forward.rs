@@ -228,6 +228,7 @@ impl Forwarder {
         let write = WriteRound {
             forwarder: self,
             tenant,
+            batches: &batches,
             series_quotas: self.series_usage.quotas(tenant, max_series, &series_counts),
         };
         let mut responses = self.cluster.call_primaries(&write, parts, deadline).await;
@@ -324,7 +325,16 @@ impl Drop for InFlightGuard {
 struct WriteRound<'a> {
     forwarder: &'a Forwarder,
     tenant: &'a Tenant,
+    /// Sorted by shard.
+    batches: &'a [ShardBatch],
     series_quotas: SeriesQuotas,
+}
+
+impl WriteRound<'_> {
+    fn origins(&self, shard: ShardId) -> Vec<u64> {
+        let index = self.batches.binary_search_by_key(&shard, |shard_batch| shard_batch.shard);
+        index.map(|index| self.batches[index].origins.clone()).unwrap_or_default()
+    }
 }
 
 impl PrimaryRequest for WriteRound<'_> {
@@ -338,6 +348,7 @@ impl PrimaryRequest for WriteRound<'_> {
             epoch: part.epoch.0,
             batch: part.body.clone(),
             series: self.series_quotas.get(&part.shard).copied(),
+            origins: self.origins(part.shard),
         };
         let request = pb::WriteRequest {
             cluster_id: map.cluster_id.clone(),

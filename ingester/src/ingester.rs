@@ -27,7 +27,7 @@ use crate::metrics::IngesterMetrics;
 use crate::outcome::{WriteOutcome, WrittenCounts};
 use crate::route::stream_spreading::StreamSpreader;
 use crate::route::{RecordIdentity, ShardRouter};
-use crate::translate::{CollisionDetector, InstanceDerivation, TranslationConfig};
+use crate::translate::{InstanceDerivation, TranslationConfig};
 use crate::usage::{SignalCounts, UsageTracker};
 use crate::write_rules::WriteRuleCache;
 
@@ -63,7 +63,6 @@ pub struct Ingester {
     pub(crate) ha: Option<Arc<HaTracker>>,
     pub(crate) in_flight: InFlightLimiter,
     pub(crate) label_cache: Arc<LabelCache>,
-    pub(crate) collisions: Arc<CollisionDetector>,
     /// The OTLP settings for a cluster that does not derive `instance`, and for one that does.
     translations: [Arc<TranslationConfig>; 2],
     spreader: Option<Arc<StreamSpreader>>,
@@ -116,7 +115,6 @@ impl Ingester {
             forwarder,
             ha: HaTracker::new(&config, &deps.metrics),
             in_flight,
-            collisions: Arc::default(),
             translations: [Arc::new(config.otlp.clone()), Arc::new(deriving)],
             label_cache,
             spreader: StreamSpreader::new(
@@ -261,12 +259,6 @@ impl Ingester {
             .with_spreader(request_spreader)
             .with_write_rules(write_rules);
         Ok(router.with_log_rules(self.log_rules.read().clone(), tenant))
-    }
-
-    /// Returns a warning if several processes of a service have recently written to the same series.
-    #[must_use]
-    pub fn collision_warning(&self) -> Option<&'static str> {
-        self.collisions.warning()
     }
 
     /// Returns the accepted and rejected usage of each tenant in this process, with its configured limits.

@@ -324,8 +324,9 @@ impl WriteJob {
         }
 
         let handle = self.writable_replica(shard, epoch)?;
-        let batch = BatchView::read(&part.batch)
+        let mut batch = BatchView::read(&part.batch)
             .map_err(|error| Error::new(ErrorKind::Invalid, format!("cannot decode the batch: {error}")))?;
+        batch.origins = &part.origins;
 
         if self.is_throttled(is_internal) && !batch.series.is_empty() && self.memory.has_too_many_series() {
             return Err(memory_limit_error());

@@ -65,7 +65,6 @@ pub(crate) fn start(
                 .into_iter()
                 .chain(exposure.check_sign_in())
                 .chain(key_file.warning())
-                .chain(ingester.collision_warning())
                 .map(str::to_owned)
                 .collect(),
             ..HeartbeatReport::default()

@@ -207,6 +207,8 @@ pub(super) async fn write_converted(
     let mut reservation = metrics_guard.ingester.in_flight.begin();
     reservation.grow(size)?;
     let decode = move |reservation: &mut InFlightReservation, routing: RoutingContext<'_>| {
+        // The messages of one agent have different resource attributes.
+        routing.router.ignore_origins();
         decode_protobuf(signal, &body, decoded_limit, reservation, routing).map(|()| size)
     };
     pipeline::write(metrics_guard, tenant, size, reservation, decode).await
@@ -227,7 +229,7 @@ pub(super) fn decode_protobuf(
             let expected = body.len();
             reservation.grow(expected)?;
             let reserve = &mut |bytes: usize| reservation.grow(bytes);
-            let translation = routing.translation_for(body);
+            let translation = routing.translation;
             routing.with_label_cache(|sink| translate(body, translation, &mut budget, reserve, sink))?;
             reservation.grow(routing.router.bytes().saturating_sub(expected))
         }

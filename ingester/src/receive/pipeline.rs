@@ -13,31 +13,19 @@ use crate::in_flight::InFlightReservation;
 use crate::label_cache::{CachingRouter, LabelCache, SeriesKeyMode};
 use crate::outcome::WriteOutcome;
 use crate::route::{RoutedRequest, ShardRouter};
-use crate::translate::{CollisionDetector, InstanceDerivation, TranslationConfig};
+use crate::translate::TranslationConfig;
 
 /// The router and label cache that a decoder writes a tenant's request to.
 pub(super) struct RoutingContext<'a> {
     label_cache: &'a LabelCache,
     tenant: &'a Tenant,
     key_mode: SeriesKeyMode,
-    collisions: &'a CollisionDetector,
-    translation: &'a TranslationConfig,
+    pub(super) translation: &'a TranslationConfig,
     /// Used directly for spans and logs, which do not use the label cache.
     pub(super) router: &'a mut ShardRouter,
 }
 
-impl<'a> RoutingContext<'a> {
-    /// Returns the settings for an OTLP metrics request. If they derive no `instance`, reports the consequences.
-    pub(super) fn translation_for(&self, request: &[u8]) -> &'a TranslationConfig {
-        // A request that is decoded again would seem to recur.
-        if self.translation.derive_instance != InstanceDerivation::Always
-            && self.key_mode == SeriesKeyMode::ByFingerprint
-        {
-            self.collisions.observe_request(self.tenant, request, self.translation);
-        }
-        self.translation
-    }
-
+impl RoutingContext<'_> {
     /// Calls `work` with a sink that looks up series in the label cache before routing them.
     pub(super) fn with_label_cache<R>(&mut self, work: impl FnOnce(&mut CachingRouter<'_>) -> R) -> R {
         self.label_cache.with_sink(self.tenant, self.key_mode, self.router, work)
@@ -136,7 +124,6 @@ where
         let ingester = self.metrics_guard.ingester;
         let mut router = ingester.new_router(self.tenant, self.estimated_bytes, self.deadline).await?;
         let label_cache = ingester.label_cache.clone();
-        let collisions = Arc::clone(&ingester.collisions);
         let translation = ingester.translation();
         let tenant = self.tenant.clone();
         let decode = self.decode.clone();
@@ -145,7 +132,6 @@ where
                 label_cache: &label_cache,
                 tenant: &tenant,
                 key_mode,
-                collisions: &collisions,
                 translation: &translation,
                 router: &mut router,
             };

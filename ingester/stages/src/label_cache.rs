@@ -238,6 +238,10 @@ impl SeriesSink for CachingRouter<'_> {
         self.router.set_auxiliary(is_auxiliary);
     }
 
+    fn set_origin(&mut self, origin: u64) {
+        self.router.set_origin(origin);
+    }
+
     fn push_metadata(&mut self, family: String, metadata: MetricMetadata) {
         self.router.push_metadata(family, metadata);
     }

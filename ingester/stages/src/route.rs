@@ -15,7 +15,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tricord_model::{
-    BatchWriter, Exemplar, MetricMetadata, Sample, SampleValue, SeriesData, ShardId, SpanRecord, Tenant,
+    BatchWriter, Exemplar, MetricMetadata, NO_ORIGIN, Sample, SampleValue, SeriesData, ShardId, SpanRecord,
+    Tenant,
 };
 use tricord_relabel::WriteRules;
 use tricord_routing::ShardResolver;
@@ -46,6 +47,8 @@ pub struct ShardBatch {
     /// Sorted indexes of the auxiliary series, such as histogram buckets, whose samples do not count as data
     /// points. See [`SeriesSink::set_auxiliary`].
     pub(crate) auxiliary_series: Vec<u32>,
+    /// See [`tricord_model::BatchView::origins`].
+    pub origins: Vec<u64>,
     /// Number of log records.
     pub records: u64,
     /// Number of profiles.
@@ -116,6 +119,8 @@ pub struct ShardRouter {
     last_builder: usize,
     /// Whether the next series is auxiliary, so that its samples do not count as data points.
     is_auxiliary: bool,
+    /// The origin of the next series, or `None` if origins are ignored.
+    origin: Option<u64>,
     metadata: Vec<(String, MetricMetadata)>,
     chunks: logs::ChunkBuilders,
     /// Set if high-volume log streams are spread over several shards.
@@ -135,6 +140,7 @@ struct ShardBatchBuilder {
     /// Number of series in the batch.
     series: u32,
     auxiliary_series: Vec<u32>,
+    origins: Vec<u64>,
     records: u64,
     profiles: u64,
     /// Number of this shard's finished batches, which is also the round of the current batch.
@@ -148,6 +154,7 @@ impl ShardBatchBuilder {
             shard: self.shard,
             batch: std::mem::take(&mut self.batch).finish().into(),
             auxiliary_series: std::mem::take(&mut self.auxiliary_series),
+            origins: std::mem::take(&mut self.origins),
             records: std::mem::take(&mut self.records),
             profiles: std::mem::take(&mut self.profiles),
             series: std::mem::take(&mut self.series),
@@ -171,6 +178,7 @@ impl ShardRouter {
             builder_by_shard: BTreeMap::new(),
             last_builder: 0,
             is_auxiliary: false,
+            origin: Some(NO_ORIGIN),
             metadata: Vec::new(),
             chunks: logs::ChunkBuilders::default(),
             spreader: None,
@@ -209,6 +217,11 @@ impl ShardRouter {
     /// Returns the write relabeling rules that the router applies.
     pub fn write_rules(&self) -> Option<Arc<WriteRules>> {
         self.write_rules.as_ref().map(|request| request.rules.clone())
+    }
+
+    /// Sends all series without an origin, so that they never collide.
+    pub fn ignore_origins(&mut self) {
+        self.origin = None;
     }
 
     /// Discards the series and metadata that have been added.
@@ -278,6 +291,7 @@ impl ShardRouter {
                     batch,
                     series: 0,
                     auxiliary_series: Vec::new(),
+                    origins: Vec::new(),
                     records: 0,
                     profiles: 0,
                     finished_batches: 0,
@@ -295,12 +309,22 @@ impl ShardRouter {
         &mut builder.batch
     }
 
-    /// Like [`Self::writer_for`], but also counts the series that the caller is about to write.
-    fn writer_for_series(&mut self, shard: ShardId, additional_bytes: usize) -> &mut BatchWriter {
+    /// Like [`Self::writer_for`], but also counts the series that the caller is about to write. A rewritten
+    /// series has no origin, because write relabeling may merge series on purpose.
+    fn writer_for_series(
+        &mut self,
+        shard: ShardId,
+        additional_bytes: usize,
+        is_rewritten: bool,
+    ) -> &mut BatchWriter {
         self.writer_for(shard, additional_bytes);
         let builder = &mut self.builders[self.last_builder];
         if self.is_auxiliary {
             builder.auxiliary_series.push(builder.series);
+        }
+        if let Some(origin) = self.origin.filter(|origin| *origin != NO_ORIGIN && !is_rewritten) {
+            builder.origins.resize(builder.series as usize, NO_ORIGIN);
+            builder.origins.push(origin);
         }
         builder.series += 1;
         &mut builder.batch
@@ -313,6 +337,7 @@ impl ShardRouter {
         labels: &[(&str, &str)],
         label_bytes: usize,
         data: &SeriesData<'_>,
+        is_rewritten: bool,
     ) -> u128 {
         let mut unwritten = data.samples;
         let mut exemplars = data.exemplars;
@@ -333,7 +358,7 @@ impl ShardRouter {
 
             let (samples, remaining) = unwritten.split_at(count);
             fingerprint = self
-                .writer_for_series(shard, TARGET_BATCH_BYTES)
+                .writer_for_series(shard, TARGET_BATCH_BYTES, is_rewritten)
                 .push_series(labels.iter().copied(), &SeriesData { samples, exemplars, delta: data.delta });
             (unwritten, exemplars) = (remaining, &[]);
         }
@@ -380,6 +405,10 @@ impl SeriesSink for ShardRouter {
 
     fn set_auxiliary(&mut self, is_auxiliary: bool) {
         self.is_auxiliary = is_auxiliary;
+    }
+
+    fn set_origin(&mut self, origin: u64) {
+        self.origin = self.origin.and(Some(origin));
     }
 
     fn push_metadata(&mut self, family: String, metadata: MetricMetadata) {

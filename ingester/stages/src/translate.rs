@@ -1,19 +1,19 @@
 //! Translates OTLP metrics to Prometheus series: metric names, units, labels, `target_info` and all five
 //! metric types.
 //!
-//! The translation follows that of Prometheus, so that the same dashboards work with both.
+//! The translation follows that of Prometheus, so that the same dashboards work with both. Different inputs can
+//! therefore get the same labels. Each series is sent with its `origin`, by which the shard's primary rejects collisions.
 
-mod collisions;
 mod histogram;
 mod instance;
 mod label_key;
 mod labels;
 mod metrics;
 mod names;
+mod origin;
 mod target;
 mod walker;
 
-pub use collisions::CollisionDetector;
 pub use names::{SuffixKind, label_name, metric_name, unit_name};
 pub use walker::translate;
 

@@ -206,7 +206,12 @@ async fn send_batch(
     let request = pb::WriteRequest {
         cluster_id: map.cluster_id.clone(),
         tenant: Tenant::DEFAULT.to_owned(),
-        shards: vec![pb::ShardWrite { shard, epoch: config.epoch.0, batch: batch.into(), series: None }],
+        shards: vec![pb::ShardWrite {
+            shard,
+            epoch: config.epoch.0,
+            batch: batch.into(),
+            ..Default::default()
+        }],
         timeout_ms,
         ..Default::default()
     };
@@ -467,7 +472,7 @@ async fn rejects_misdirected_and_malformed_requests() {
     let stale = pb::WriteRequest {
         cluster_id: "test".to_owned(),
         tenant: "default".to_owned(),
-        shards: vec![pb::ShardWrite { shard: 0, epoch: 7, batch: batch.into(), series: None }],
+        shards: vec![pb::ShardWrite { shard: 0, epoch: 7, batch: batch.into(), ..Default::default() }],
         ..pb::WriteRequest::default()
     };
     let response = service.write(stale).await.unwrap();

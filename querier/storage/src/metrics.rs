@@ -5,7 +5,7 @@
 //! `compact` combines several generations into one.
 //!
 //! `disk` reads the series of one generation. `delta` converts OTLP delta samples to cumulative totals, which
-//! `running_totals` stores.
+//! `running_totals` stores. `origins` detects different OTLP inputs that write to one series.
 
 pub(crate) mod cache;
 pub(crate) mod check;
@@ -21,6 +21,7 @@ pub(crate) mod idle;
 pub(crate) mod intervals;
 pub(crate) mod label_sets;
 pub(crate) mod merge;
+pub(crate) mod origins;
 mod packed;
 mod paged_vec;
 pub(crate) mod postings;

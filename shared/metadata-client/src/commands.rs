@@ -15,7 +15,7 @@ fn build_write(message: &PrimaryMessage, tenant: &str) -> pb::WriteRequest {
         shard: part.shard.0,
         epoch: part.epoch.0,
         batch: part.body.clone(),
-        series: None,
+        ..Default::default()
     };
     pb::WriteRequest {
         cluster_id: message.map.cluster_id.clone(),

@@ -18,6 +18,9 @@ use crate::{Exemplar, Labels, MetricMetadata, Sample, SpanRecord};
 pub use view::{BatchView, LabelsView, PlainSamples, SamplesView, SeriesView};
 pub use writer::{BatchWriter, SeriesData};
 
+/// The [origin](BatchView::origins) of a series that is not checked for collisions.
+pub const NO_ORIGIN: u64 = 0;
+
 /// The samples of one series in a request.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct SeriesBatch {

@@ -90,7 +90,7 @@ fn object_kind(key: &str, is_pod: bool) -> Option<&str> {
 }
 
 /// Returns whether an attribute names the host, pod, container or process of a resource.
-pub(super) fn is_location_key(key: &str) -> bool {
+fn is_location_key(key: &str) -> bool {
     SEGMENTS.iter().any(|(_, keys)| keys.contains(&key))
 }
 

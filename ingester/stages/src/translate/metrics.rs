@@ -3,18 +3,19 @@
 use std::sync::Arc;
 
 use foldhash::HashSet;
-use opentelemetry_proto::tonic::common::v1::KeyValue;
+use opentelemetry_proto::tonic::common::v1::{InstrumentationScope, KeyValue};
 use opentelemetry_proto::tonic::metrics::v1 as pb;
 use opentelemetry_proto::tonic::metrics::v1::{
     AggregationTemporality, ExponentialHistogramDataPoint, HistogramDataPoint, Metric, NumberDataPoint,
     ResourceMetrics, ScopeMetrics, SummaryDataPoint, metric::Data, number_data_point,
 };
 use tricord_model::{
-    Exemplar, FloatHistogram, MetricKind, MetricMetadata, STALE_NAN, Sample, SampleValue, SeriesBatch,
-    SeriesData, SlowPath,
+    Exemplar, FloatHistogram, MetricKind, MetricMetadata, NO_ORIGIN, STALE_NAN, Sample, SampleValue,
+    SeriesBatch, SeriesData, SlowPath,
 };
 
 use super::labels::{LabelPairs, attribute_to_string, scope_labels};
+use super::origin::{hash_scope, hash_texts};
 use super::target::{ResourceTarget, TARGET_INFO};
 use super::{SuffixKind, TranslationConfig, histogram, metric_name, unit_name};
 use crate::decode::labels::truncate_for_message;
@@ -35,6 +36,8 @@ pub(super) struct MetricTranslator<'a> {
     pub(super) budget: &'a mut DecodeBudget,
     pub(super) sink: &'a mut dyn SeriesSink,
     seen_families: HashSet<String>,
+    /// The hash of the current resource and scope.
+    scope_origin: u64,
     /// Reusable buffer for the label cache key of a series.
     cache_key: Vec<u8>,
 }
@@ -108,7 +111,14 @@ impl<'a> MetricTranslator<'a> {
         budget: &'a mut DecodeBudget,
         sink: &'a mut dyn SeriesSink,
     ) -> Self {
-        Self { translation, budget, sink, seen_families: HashSet::default(), cache_key: Vec::new() }
+        Self {
+            translation,
+            budget,
+            sink,
+            seen_families: HashSet::default(),
+            scope_origin: 0,
+            cache_key: Vec::new(),
+        }
     }
 }
 
@@ -140,18 +150,25 @@ impl MetricTranslator<'_> {
         scope_metrics: &ScopeMetrics,
         target: &mut ResourceTarget<'_>,
     ) -> Result<(), Error> {
-        let scope_pairs = match self.translation.promote_scope_metadata {
-            true => scope_labels(
-                scope_metrics.scope.as_ref(),
-                &scope_metrics.schema_url,
-                self.translation.strategy,
-            ),
-            false => LabelPairs::default(),
-        };
+        let scope_pairs = self.begin_scope(scope_metrics.scope.as_ref(), &scope_metrics.schema_url, target);
         scope_metrics
             .metrics
             .iter()
             .try_for_each(|metric| self.translate_metric(metric, &scope_pairs, target))
+    }
+
+    /// Sets the scope of the following metrics, and returns the labels that it adds to their series.
+    pub(super) fn begin_scope<'s>(
+        &mut self,
+        scope: Option<&'s InstrumentationScope>,
+        schema_url: &'s str,
+        target: &ResourceTarget<'_>,
+    ) -> LabelPairs<'s> {
+        self.scope_origin = hash_scope(target.origin, scope);
+        match self.translation.promote_scope_metadata {
+            true => scope_labels(scope, schema_url, self.translation.strategy),
+            false => LabelPairs::default(),
+        }
     }
 
     /// Writes a target's `target_info` series. Call this after all of the target's data points.
@@ -166,6 +183,7 @@ impl MetricTranslator<'_> {
                 MetricMetadata { kind, help, ..MetricMetadata::default() },
             );
         }
+        self.sink.set_origin(NO_ORIGIN);
         target.write_info(self.sink);
         Ok(())
     }
@@ -220,8 +238,8 @@ impl MetricTranslator<'_> {
         }
     }
 
-    /// Translates a metric's name and writes its metadata to the sink, once per family. Returns `None` if the
-    /// whole metric is rejected.
+    /// Translates a metric's name, sets the sink's origin and writes the metadata, once per family. Returns `None`
+    /// if the whole metric is rejected.
     pub(super) fn register_family<'f>(
         &mut self,
         descriptor: &MetricDescriptor<'_>,
@@ -257,6 +275,10 @@ impl MetricTranslator<'_> {
             let metadata = MetricMetadata { kind, unit: unit_name(unit), help: description.to_owned() };
             self.sink.push_metadata(name.clone(), metadata);
         }
+
+        // A gauge and a non-monotonic sum have the same `kind`.
+        let metric_type = ((kind as u64) << 8) | descriptor.suffix_kind as u64;
+        self.sink.set_origin(hash_texts(self.scope_origin ^ metric_type, [descriptor.name, unit]));
 
         Ok(Some(MetricFamily {
             name,
@@ -364,7 +386,9 @@ impl MetricTranslator<'_> {
 
         let header = PointHeader::from(point);
         let mut series_points = Vec::with_capacity(3);
-        if let Some(sum) = point.sum {
+        // A staleness marker need not have a sum or bucket counts, but must end those series too.
+        let missing_value = (point.flags & NO_RECORDED_VALUE_FLAG != 0).then_some(0u64);
+        if let Some(sum) = point.sum.or(missing_value.map(|_| 0.0)) {
             series_points.push(SeriesPoint::float("_sum", sum));
         }
         series_points.push(SeriesPoint::float("_count", point.count as f64));
@@ -373,10 +397,11 @@ impl MetricTranslator<'_> {
         }
 
         let mut cumulative_count = 0u64;
+        let counts = counts.iter().copied().chain(std::iter::from_fn(|| missing_value));
         let finite = bounds.iter().zip(counts).filter(|(bound, _)| **bound != f64::INFINITY);
         let finite_buckets: Vec<(String, f64, Vec<Exemplar>)> = finite
             .map(|(bound, count)| {
-                cumulative_count = cumulative_count.saturating_add(*count);
+                cumulative_count = cumulative_count.saturating_add(count);
                 (format_label_float(*bound), cumulative_count as f64, take_exemplars_up_to(*bound))
             })
             .collect();

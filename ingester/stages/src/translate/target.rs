@@ -7,6 +7,7 @@ use tricord_model::{Sample, SeriesData};
 
 use super::instance::derive_instance;
 use super::labels::{LabelPairs, attribute_to_string, invalid_key_reason};
+use super::origin::hash_attributes;
 use super::{InstanceDerivation, TranslationConfig, label_name};
 use crate::decode::SeriesSink;
 use crate::decode::wire_labels::push_label;
@@ -25,6 +26,8 @@ pub(super) const TARGET_INFO: &str = "target_info";
 /// The labels that an OTLP resource contributes to its series and to `target_info`.
 #[derive(Default)]
 pub(super) struct ResourceTarget<'a> {
+    /// The hash of all resource attributes.
+    pub(super) origin: u64,
     job: String,
     instance: String,
     /// The `instance` for series that have no identity of their own, or empty if none is derived.
@@ -57,7 +60,11 @@ impl<'a> ResourceTarget<'a> {
             (_, name) => name.unwrap_or_default().into_owned(),
         };
 
-        let promoted = attributes.iter().filter(|attribute| translation.is_promoted(&attribute.key));
+        let instance = find(IDENTIFYING_ATTRIBUTES[2]).unwrap_or_default().into_owned();
+        let promoted = attributes.iter().filter(|attribute| {
+            translation.is_promoted(&attribute.key)
+                || (!instance.is_empty() && is_server_object(&attribute.key))
+        });
 
         let is_identifying = |attribute: &&KeyValue| IDENTIFYING_ATTRIBUTES.contains(&attribute.key.as_str());
         // An attribute with an invalid key is omitted from `target_info`, and causes no rejection unless it
@@ -69,12 +76,12 @@ impl<'a> ResourceTarget<'a> {
             .filter(is_usable)
             .filter(|a| translation.keep_identifying_resource_attributes || !is_identifying(a));
 
-        let instance = find(IDENTIFYING_ATTRIBUTES[2]).unwrap_or_default().into_owned();
         let promoted = LabelPairs::from_promoted(promoted, translation.strategy)?;
         let is_service = !job.is_empty();
         let is_enabled = !is_service || translation.derive_instance == InstanceDerivation::Always;
         let is_derived = is_enabled && instance.is_empty() && needs_instance(is_service, &promoted);
         Ok(Self {
+            origin: hash_attributes(0, attributes),
             job,
             instance,
             derived_instance: if is_derived {
@@ -169,6 +176,12 @@ impl<'a> ResourceTarget<'a> {
             sink.set_auxiliary(false);
         }
     }
+}
+
+/// Returns whether an attribute names a database, table or index. The Collector's PostgreSQL receiver sends a resource
+/// for each of them, all with the `service.instance.id` of the server.
+fn is_server_object(key: &str) -> bool {
+    key.starts_with("postgresql.") && key.rsplit('.').next() == Some("name")
 }
 
 /// Returns whether labels lack the identity that a derived `instance` would supply.

@@ -9,7 +9,7 @@ use tricord_model::protobuf::ProtoFields;
 use tricord_model::{METRIC_NAME, MetricKind, STALE_NAN, Sample, SampleValue, SeriesBatch, SeriesData};
 
 use super::label_key::NumberPoint;
-use super::labels::{LabelPairs, scope_labels};
+use super::labels::LabelPairs;
 use super::metrics::{MetricDescriptor, MetricFamily, MetricTranslator, NO_RECORDED_VALUE_FLAG, ns_to_ms};
 use super::target::ResourceTarget;
 use super::{SuffixKind, TranslationConfig};
@@ -207,11 +207,7 @@ impl MetricsWalker<'_> {
             return self.translator.translate_scope(&message, target);
         };
         let header = group.header.map(|header| build::scope(header, self.translator.budget)).transpose()?;
-        let translation = self.translator.translation;
-        let scope_pairs = match translation.promote_scope_metadata {
-            true => scope_labels(header.as_ref(), group.schema_url, translation.strategy),
-            false => LabelPairs::default(),
-        };
+        let scope_pairs = self.translator.begin_scope(header.as_ref(), group.schema_url, target);
         repeated_field(bytes, GroupMessage::CHILDREN_FIELD)
             .try_for_each(|metric| self.walk_metric(metric, &scope_pairs, target))
     }

@@ -15,6 +15,7 @@ use tricord_model::{Epoch, Labels, Matcher, Tenant};
 
 use super::idle::IdleThresholds;
 use super::label_sets::LabelSetPool;
+use super::origins::SeriesOrigins;
 use super::paged_vec::PagedVec;
 use super::postings::HeadPostings;
 use super::running_totals::RunningTotals;
@@ -74,6 +75,8 @@ pub(crate) struct SeriesRegistry {
     by_id: HashTable<u32>,
     /// Running totals of delta series.
     pub(crate) totals: RunningTotals,
+    /// The recent origins of OTLP series. Compacting the registry clears them.
+    pub(crate) origins: SeriesOrigins,
     /// The encoded state rows of series that were removed before their rows were written, by series ID. The
     /// rows are still needed, because replayed WAL entries may refer to these series.
     pending_rows: FastMap<u32, Vec<u8>>,
@@ -186,7 +189,7 @@ impl SeriesRegistry {
 
     /// Returns the estimated memory usage in bytes.
     pub(crate) fn bytes(&self) -> usize {
-        self.len() * SERIES_OVERHEAD_BYTES + self.label_bytes + self.totals.bytes()
+        self.len() * SERIES_OVERHEAD_BYTES + self.label_bytes + self.totals.bytes() + self.origins.bytes()
     }
 
     /// Returns the ID for the next new series.
@@ -421,6 +424,7 @@ impl SeriesRegistry {
         self.free_slots.push(slot);
         self.removed += 1;
         self.totals.remove(slot, id);
+        self.origins.remove(slot);
         self.update_postings(tenant, |postings| postings.remove(id, series.labels));
     }
 

@@ -4,7 +4,7 @@
 mod series;
 
 use tricord_model::downsampling::DownsamplingCutoff;
-use tricord_model::{BatchView, Labels, MetricMetadata, Tenant};
+use tricord_model::{BatchView, Labels, MetricMetadata, NO_ORIGIN, Tenant};
 
 use self::series::{is_fully_accepted, reject_over_quota};
 use super::Shard;
@@ -87,6 +87,20 @@ impl Shard {
         let mut payload = PayloadWriter::with_capacity(series.len());
         let mut samples = Vec::new();
         for ((index, view), lookup) in (0u32..).zip(&series).zip(lookups) {
+            let origin = batch.origins.get(index as usize).copied().unwrap_or(NO_ORIGIN);
+            // An earlier series of this batch may have created a series that was new at the lookup.
+            let slot = match lookup {
+                _ if origin == NO_ORIGIN => None,
+                SeriesLookup::Known(slot) => Some(slot),
+                _ => self.registry.find(tenant_number, view.fingerprint, u32::MAX),
+            };
+            if let Some(slot) = slot
+                && !self.admit_origin(slot, origin, view, &accepted_range)
+            {
+                self.reject_collision(slot, index, view, &mut counts);
+                continue;
+            }
+
             match (view.as_plain_samples(), &lookup) {
                 (Some(plain), SeriesLookup::Known(slot))
                     if plain.iter().all(|(t_ms, _)| accepted_range.contains(&t_ms)) =>
@@ -125,6 +139,13 @@ impl Shard {
                         .rejected_series_indexes
                         .extend((rejected_before..counts.rejected_samples).map(|_| index));
                 }
+            }
+
+            if origin != NO_ORIGIN
+                && slot.is_none()
+                && let Some(created) = self.registry.find(tenant_number, view.fingerprint, u32::MAX)
+            {
+                self.admit_origin(created, origin, view, &accepted_range);
             }
         }
 

@@ -125,6 +125,14 @@ fn translates_histograms_and_summaries() {
         r#"{{"name":"lat","histogram":{{"aggregationTemporality":2,"dataPoints":[{{{POINT},"count":6}}]}}}}"#
     );
     check("", &bare, &["lat_count{} 60000@30000=6", "lat_bucket{le=+Inf} 60000@30000=6"]);
+    let marker = bare.replace(r#""count":6"#, r#""flags":1,"explicitBounds":[1]"#);
+    let ended = [
+        "lat_sum{} 60000=stale",
+        "lat_count{} 60000=stale",
+        "lat_bucket{le=1} 60000=stale",
+        "lat_bucket{le=+Inf} 60000=stale",
+    ];
+    check("", &marker, &ended);
 }
 
 #[test]
@@ -164,6 +172,14 @@ fn adds_resource_and_scope_labels() {
     };
     let labels = translate_with(&all, &resource, &metric).batch.series[0].labels.clone();
     assert_eq!((labels.get("cloud.zone"), labels.get("service.name")), (Some("b"), Some("shop")));
+}
+
+#[test]
+fn databases_of_one_server_have_their_own_series() {
+    let metric = format!(r#"{{"name":"up","gauge":{{"dataPoints":[{{{POINT},"asInt":1}}]}}}}"#);
+    let resource = [attribute("service.instance.id", "db"), attribute("postgresql.database.name", "pay")];
+    let series = "{instance=db,postgresql_database_name=pay} 60000=1";
+    check(&resource.join(","), &metric, &[&format!("up{series}"), &format!("target_info{series}")]);
 }
 
 #[test]

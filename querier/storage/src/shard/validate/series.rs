@@ -9,11 +9,15 @@ use tricord_model::{
 };
 
 use super::SeriesLookup;
-use crate::ingest::{ValidationRules, add_rejection_reason};
+use crate::ingest::{MAX_REASONS, ValidationRules, add_rejection_reason};
 use crate::metrics::delta::{self, DeltaOutcome};
 use crate::shard::Shard;
 use crate::shard::payload::{PayloadSeries, PayloadWriter};
 use crate::{Error, SeriesQuota, WriteCounts};
+
+const COLLISION_REASON: &str = "another OTLP resource, scope or metric writes to the same series; set a unique \
+    service.instance.id or metric name, or add labels with derive_instance, promote_resource_attributes or \
+    promote_scope_metadata in ingester.otlp";
 
 impl Shard {
     /// Looks up all series of a batch, and decodes and validates the labels of new series.
@@ -45,6 +49,40 @@ impl Shard {
             });
         }
         Ok(lookups)
+    }
+
+    /// Records the origin of a data point, and returns whether it may write to the series in `slot`. A point outside
+    /// `accepted_range` is not recorded, so that a wrong clock cannot take a series.
+    #[inline]
+    pub(super) fn admit_origin(
+        &mut self,
+        slot: u32,
+        origin: u64,
+        view: &SeriesView<'_>,
+        accepted_range: &RangeInclusive<i64>,
+    ) -> bool {
+        let point = view.samples().iter().next().filter(|point| accepted_range.contains(&point.t_ms));
+        point.is_none_or(|point| self.registry.origins.admit(slot, origin, point.t_ms, point.start_ms))
+    }
+
+    /// Rejects the batch's series at `index`, because another origin writes to the series in `slot`.
+    pub(super) fn reject_collision(
+        &self,
+        slot: u32,
+        index: u32,
+        view: &SeriesView<'_>,
+        counts: &mut WriteCounts,
+    ) {
+        counts.rejected_samples += view.samples().len() as u64;
+        counts.rejected_exemplars += view.exemplars().len() as u64;
+        counts.rejected_series_indexes.extend(std::iter::repeat_n(index, view.samples().len()));
+
+        // The labels come last, because the ingester truncates long reasons.
+        if counts.reasons.len() < MAX_REASONS
+            && let Some(labels) = self.registry.labels_at(slot)
+        {
+            counts.reasons.push(format!("{COLLISION_REASON}: {labels}"));
+        }
     }
 
     /// Fast path for the most common case: a known series with plain float samples that are all accepted.
