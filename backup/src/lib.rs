@@ -29,5 +29,5 @@ pub use check::{BackupFinding, CheckSummary, check_backups, is_backup};
 pub use create::{BackupOptions, create_backup};
 pub use manifest::{BackupManifest, decode_manifest_body};
 pub use progress::{OperationPhase, ProgressEvent, ProgressReport, ProgressReporter};
-pub use repository::{BackupDirectory, list_backups, newest_backup_time};
+pub use repository::{BackupDirectory, StoredFiles, list_backups, newest_backup_time};
 pub use restore::{RestoreOptions, restore_backup};

@@ -8,7 +8,7 @@ use tricord_object_storage::StorageLocation;
 
 use crate::manifest::{BackupManifest, PartFile};
 
-/// The fields of a manifest that file reuse and cleanup need.
+/// The fields of a manifest that file reuse, cleanup and the order of backups need.
 pub(crate) struct ManifestSummary {
     pub(crate) cluster_id: String,
     pub(crate) is_complete: bool,

@@ -8,9 +8,10 @@
 //! directory, whose name is unique.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
+use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Context, Result, bail, ensure};
 use bytes::Bytes;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
@@ -18,7 +19,8 @@ use tokio::time::timeout;
 use tricord_object_storage::{ObjectInfo, StorageLocation};
 
 use crate::manifest::{self, BackupManifest, PartFile};
-use crate::manifest_cache::ManifestCache;
+use crate::manifest_cache::{ManifestCache, ManifestSummary};
+use crate::progress::ProgressReporter;
 
 /// The file name of an [`InProgressMarker`].
 const MARKER_FILE: &str = "running";
@@ -49,7 +51,7 @@ impl BackupDirectory {
     }
 
     /// Returns whether the manifest exists, which means that the backup is finished.
-    pub(crate) fn has_manifest(&self) -> bool {
+    pub fn has_manifest(&self) -> bool {
         self.file(manifest::FILE_NAME).is_some()
     }
 
@@ -60,7 +62,41 @@ impl BackupDirectory {
     }
 }
 
-/// Lists the backup directories of a location, oldest first.
+/// The size of each file in a location, by the path that manifests use. A lifecycle rule of the bucket or an operator
+/// may have deleted files that a manifest lists.
+pub struct StoredFiles(HashMap<String, u64>);
+
+impl StoredFiles {
+    fn new(directories: &[BackupDirectory]) -> Self {
+        let sizes = directories.iter().flat_map(|directory| {
+            directory.files.iter().map(|file| (format!("{}/{}", directory.name, file.name), file.bytes))
+        });
+        Self(sizes.collect())
+    }
+
+    /// Lists the files that the backups in `target` can refer to.
+    pub async fn list(target: &StorageLocation) -> Result<Self> {
+        let location = split_backup_name(target).map_or_else(|| target.clone(), |(location, _)| location);
+        let directories = list_backups(&location).await?;
+        if !directories.is_empty() {
+            return Ok(Self::new(&directories));
+        }
+
+        // The legacy layout has no directories.
+        Ok(Self(location.list_files("").await?.into_iter().map(|file| (file.name, file.bytes)).collect()))
+    }
+
+    fn contains(&self, file: &PartFile) -> bool {
+        self.0.get(&file.name) == Some(&file.bytes)
+    }
+
+    /// Returns the files of a backup that do not exist or have the wrong size.
+    pub fn find_missing<'a>(&self, manifest: &'a BackupManifest) -> BTreeSet<&'a str> {
+        manifest.files().filter(|file| !self.contains(file)).map(|file| file.name.as_str()).collect()
+    }
+}
+
+/// Lists the backup directories of a location, sorted by name.
 pub async fn list_backups(location: &StorageLocation) -> Result<Vec<BackupDirectory>> {
     let mut names = location.list_names().await?;
     names.retain(|name| manifest::is_backup_name(name));
@@ -73,35 +109,68 @@ pub async fn list_backups(location: &StorageLocation) -> Result<Vec<BackupDirect
     Ok(directories)
 }
 
-/// Returns the start time of a cluster's newest backup. Backups with an unreadable manifest are ignored.
+/// Returns the latest start time of a cluster's backups. Ignores a backup if its manifest is unreadable, one of its files
+/// is missing, or its start time is in the future.
 pub async fn newest_backup_time(
     location: &StorageLocation,
     cluster_id: &str,
 ) -> Result<Option<jiff::Timestamp>> {
-    for directory in list_backups(location).await?.iter().rev().filter(|directory| directory.has_manifest()) {
+    let directories = list_backups(location).await?;
+    let stored = StoredFiles::new(&directories);
+    for directory in directories.iter().rev().filter(|directory| directory.has_manifest()) {
         let Ok(manifest) = BackupManifest::read(location, &directory.name).await else { continue };
-        if manifest.cluster_id == cluster_id {
-            return Ok(Some(manifest.created.parse()?));
+        let created: jiff::Timestamp = manifest.created.parse()?;
+        let is_usable = created <= jiff::Timestamp::now() && stored.find_missing(&manifest).is_empty();
+        if is_usable && manifest.cluster_id == cluster_id {
+            return Ok(Some(created));
         }
     }
     Ok(None)
 }
 
-/// Returns the backup whose directory is `target`, or the newest backup if `target` is a location.
+/// The name of a backup and the summary of its manifest.
+pub(crate) type NamedBackup = (String, Arc<ManifestSummary>);
+
+/// Sorts the backups of one cluster from the oldest data to the newest. WAL positions decide, because names come from
+/// the clocks of the backup hosts. Backups with equal positions keep their order.
+///
+/// This is an insertion sort because the positions of partial backups have no total order.
+pub(crate) fn sort_by_data(backups: Vec<NamedBackup>) -> Vec<NamedBackup> {
+    let mut sorted: Vec<NamedBackup> = Vec::with_capacity(backups.len());
+    for backup in backups {
+        let first_ahead = sorted.iter().position(|(_, other)| other.is_ahead_of(&backup.1));
+        sorted.insert(first_ahead.unwrap_or(sorted.len()), backup);
+    }
+    sorted
+}
+
+/// Returns the backup whose directory is `target`, or the backup with the newest data if `target` is a location.
 ///
 /// # Errors
-/// If there is no backup, its manifest is unusable, or the location has backups of several clusters. In the
-/// last case the user must choose, because after a data loss the newest backup could belong to the empty
-/// replacement cluster.
-pub(crate) async fn find_backup(target: &StorageLocation) -> Result<(StorageLocation, BackupManifest)> {
+/// If there is no backup, its manifest is unusable, or the user must choose. That is the case if the backups have
+/// diverged, or belong to several clusters: after a data loss, the newest could be of the empty replacement cluster.
+pub(crate) async fn find_backup(
+    target: &StorageLocation,
+    reporter: ProgressReporter,
+) -> Result<(StorageLocation, BackupManifest)> {
     let (location, names) = resolve_backups(target).await?;
-    let manifest = BackupManifest::read(&location, names.last().map_or("", String::as_str)).await?;
-    let mut newest_by_cluster = BTreeMap::from([(manifest.cluster_id.clone(), manifest.name.clone())]);
-    for name in names.iter().rev().skip(1) {
-        if let Ok(other) = BackupManifest::read(&location, name).await {
-            newest_by_cluster.entry(other.cluster_id).or_insert(other.name);
+    let last_name = names.last().map_or("", String::as_str);
+    let last = BackupManifest::read(&location, last_name).await?;
+    if names.len() == 1 {
+        return Ok((location, last));
+    }
+
+    let mut manifests = ManifestCache::default();
+    let mut backups = Vec::new();
+    for name in &names {
+        match manifests.find(&location, name).await {
+            Ok(summary) => backups.extend(summary.map(|summary| (name.clone(), summary))),
+            Err(error) => reporter.report_message(format!("backup {name} is ignored: {error:#}")),
         }
     }
+
+    let newest_by_cluster: BTreeMap<&str, &str> =
+        backups.iter().map(|(name, backup)| (backup.cluster_id.as_str(), name.as_str())).collect();
     if newest_by_cluster.len() > 1 {
         let newest: Vec<String> = newest_by_cluster
             .into_iter()
@@ -114,6 +183,20 @@ pub(crate) async fn find_backup(target: &StorageLocation) -> Result<(StorageLoca
             newest.join(", ")
         );
     }
+
+    let mut backups = sort_by_data(backups);
+    let (name, newest) = backups.pop().context("the backups were deleted while they were read")?;
+    if let Some((other, _)) = backups.iter().rfind(|(_, other)| other.is_ahead_of(&newest)) {
+        bail!(
+            "backups {name} and {other} each have writes that the other lacks; append one name to the location"
+        );
+    }
+    if name == last_name {
+        return Ok((location, last));
+    }
+
+    reporter.report_message(format!("selected backup {name}, because it has later writes than {last_name}"));
+    let manifest = BackupManifest::read(&location, &name).await?;
     Ok((location, manifest))
 }
 
@@ -138,11 +221,16 @@ async fn pin_files(target: &StorageLocation) -> Option<InProgressMarker> {
     InProgressMarker::acquire(&location, &manifest::new_backup_name(jiff::Timestamp::now())).await.ok()
 }
 
-/// Resolves `target` to a location and the names of its finished backups, oldest first. If `target` is a
+/// Returns the location and the name of a backup, if `target` is a backup directory.
+fn split_backup_name(target: &StorageLocation) -> Option<(StorageLocation, String)> {
+    target.parent().filter(|(_, name)| manifest::is_backup_name(name))
+}
+
+/// Resolves `target` to a location and the sorted names of its finished backups. If `target` is a
 /// backup directory, only that backup is returned. If there are no backups, the result is a single empty
 /// name, which refers to a possible backup in the legacy layout.
 pub(crate) async fn resolve_backups(target: &StorageLocation) -> Result<(StorageLocation, Vec<String>)> {
-    if let Some((parent, name)) = target.parent().filter(|(_, name)| manifest::is_backup_name(name)) {
+    if let Some((parent, name)) = split_backup_name(target) {
         return Ok((parent, vec![name]));
     }
     let finished = list_backups(target).await?.into_iter().filter(BackupDirectory::has_manifest);
@@ -252,12 +340,7 @@ pub(crate) async fn reusable_files(
     cluster_id: &str,
 ) -> Result<ReusableFiles> {
     let directories = list_backups(location).await?;
-    let sizes: HashMap<String, u64> = directories
-        .iter()
-        .flat_map(|directory| {
-            directory.files.iter().map(|file| (format!("{}/{}", directory.name, file.name), file.bytes))
-        })
-        .collect();
+    let stored = StoredFiles::new(&directories);
     let mut reusable = ReusableFiles::default();
     for directory in directories.iter().filter(|directory| directory.has_manifest()) {
         // Skip manifests that are corrupt or were just deleted. `tricord check` reports the corruption.
@@ -267,7 +350,7 @@ pub(crate) async fn reusable_files(
         }
         for file in &manifest.files {
             let manifest::PartEncoding::Compressed { sha256, .. } = &file.content else { continue };
-            if sizes.get(&file.name) == Some(&file.bytes) {
+            if stored.contains(file) {
                 reusable.files.insert(sha256.clone(), PartFile::clone(file));
             }
         }
@@ -307,19 +390,25 @@ pub(crate) async fn clean_up(
     for directory in before.iter().filter(|directory| directory.has_manifest()) {
         let Some(manifest) = manifests.find(location, &directory.name).await? else { continue };
         if manifest.cluster_id == cluster_id {
-            backups
-                .push(RetentionCandidate { name: directory.name.clone(), is_complete: manifest.is_complete });
+            backups.push((directory.name.clone(), Arc::clone(&manifest)));
         }
         remaining.insert(directory.name.clone(), manifest);
     }
+    // The backup of a copied or rolled back data directory does not replace backups that have later writes.
+    if let Some(created) = remaining.get(&marker.name) {
+        backups.retain(|(_, other)| !other.is_ahead_of(created));
+    }
+
+    let stored = StoredFiles::new(&before);
+    let to_candidate = |(name, backup): NamedBackup| RetentionCandidate {
+        name,
+        is_complete: backup.is_complete && backup.files.iter().all(|file| stored.contains(file)),
+    };
+    let backups: Vec<_> = sort_by_data(backups).into_iter().map(to_candidate).collect();
     let mut expired = keep.map(|keep| expired_backups(&backups, keep)).unwrap_or_default();
     // Never delete the backup that this process just created. If another process has finished a newer backup
     // in the meantime, the cleanup of that process may delete this one.
     expired.remove(marker.name.as_str());
-    // The backup of a copied or rolled back data directory does not replace backups that have later writes.
-    if let Some(created) = remaining.get(&marker.name) {
-        expired.retain(|name| remaining.get(*name).is_none_or(|older| !older.is_ahead_of(created)));
-    }
 
     for name in &expired {
         location.remove(&BackupManifest::path_for(name)).await?;
@@ -367,6 +456,9 @@ fn has_other_active_marker(directories: &[BackupDirectory], marker_name: &str) -
 mod tests {
     use super::*;
     use crate::manifest::{PartEncoding, ShardBackup};
+
+    const REPORTER: ProgressReporter =
+        ProgressReporter { progress_interval: Duration::from_secs(1), on_event: |_| {} };
 
     fn file(name: &str, sha256: &str) -> PartFile {
         let content = PartEncoding::Compressed { sha256: sha256.to_owned(), length: 4 };
@@ -492,17 +584,65 @@ mod tests {
         assert_eq!(data_files(&location).await, [part(2, 0), part(3, 0)]);
     }
 
+    /// Writes a backup whose shards end at the given WAL positions.
+    async fn add_backup_at(location: &StorageLocation, day: u32, seqs: [u64; 2]) {
+        add_backup(location, &name(day), "ours", vec![file(&part(day, 0), "a")]).await;
+        let mut manifest = BackupManifest::read(location, &name(day)).await.unwrap();
+        let copy = manifest.copies.remove(0);
+        manifest.shards = 2;
+        manifest.copies =
+            (0..).zip(seqs).map(|(shard, seq)| ShardBackup { shard, seq, ..copy.clone() }).collect();
+        manifest.write(location).await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn wal_positions_decide_which_backup_is_newest() {
+        let dir = tempfile::tempdir().unwrap();
+        let location = StorageLocation::open(dir.path(), []).unwrap();
+        // The clock was ahead for the first backup.
+        for (day, seqs) in [(9, [1, 1]), (2, [2, 1]), (3, [2, 2])] {
+            add_backup_at(&location, day, seqs).await;
+        }
+        assert_eq!(find_backup(&location, REPORTER).await.unwrap().1.name, name(3));
+
+        let marker = InProgressMarker::acquire(&location, &name(3)).await.unwrap();
+        clean_up(&location, &mut ManifestCache::default(), &marker, "ours", Some(2)).await.unwrap();
+        marker.release().await.unwrap();
+        assert_eq!(data_files(&location).await, [part(2, 0), part(3, 0)]);
+
+        add_backup_at(&location, 4, [3, 1]).await;
+        let error = find_backup(&location, REPORTER).await.unwrap_err().to_string();
+        assert!(error.contains(&name(3)) && error.contains(&name(4)), "{error}");
+    }
+
+    #[tokio::test]
+    async fn backup_with_a_missing_file_does_not_count() {
+        let dir = tempfile::tempdir().unwrap();
+        let location = StorageLocation::open(dir.path(), []).unwrap();
+        add_backup(&location, &name(1), "ours", vec![file(&part(1, 0), "a")]).await;
+        add_backup(&location, &name(2), "ours", vec![file(&part(1, 0), "a"), file(&part(2, 0), "b")]).await;
+        assert!(newest_backup_time(&location, "ours").await.unwrap().is_some());
+
+        location.remove(&part(1, 0)).await.unwrap();
+        assert!(newest_backup_time(&location, "ours").await.unwrap().is_none());
+        let manifest = BackupManifest::read(&location, &name(2)).await.unwrap();
+        for target in [location.child(&name(2)), location] {
+            let missing = StoredFiles::list(&target).await.unwrap().find_missing(&manifest);
+            assert_eq!(Vec::from_iter(missing), [part(1, 0)]);
+        }
+    }
+
     #[tokio::test]
     async fn requires_backup_name_if_location_has_several_clusters() {
         let dir = tempfile::tempdir().unwrap();
         let location = StorageLocation::open(dir.path(), []).unwrap();
         add_backup(&location, &name(1), "lost", vec![file(&part(1, 0), "a")]).await;
-        assert_eq!(find_backup(&location).await.unwrap().1.name, name(1));
+        assert_eq!(find_backup(&location, REPORTER).await.unwrap().1.name, name(1));
         add_backup(&location, &name(2), "new", Vec::new()).await;
-        let error = find_backup(&location).await.unwrap_err().to_string();
+        let error = find_backup(&location, REPORTER).await.unwrap_err().to_string();
         assert!(error.contains(&format!("{} of cluster lost", name(1))), "{error}");
         let first = StorageLocation::open(&dir.path().join(name(1)), []).unwrap();
-        assert_eq!(find_backup(&first).await.unwrap().1.cluster_id, "lost");
+        assert_eq!(find_backup(&first, REPORTER).await.unwrap().1.cluster_id, "lost");
     }
 
     #[tokio::test]

@@ -84,7 +84,7 @@ async fn restore_pinned(
     new_resharder: impl FnOnce(&ShardMap, u32) -> Result<Box<dyn Resharder>>,
 ) -> Result<BackupManifest> {
     let RestoreOptions { allow_partial, max_bytes_per_s, replication_timeout, timeout, .. } = options;
-    let (location, manifest) = repository::find_backup(from).await?;
+    let (location, manifest) = repository::find_backup(from, reporter).await?;
     ensure!(
         manifest.copies.iter().any(|copy| copy.seq > 0),
         "backup {} contains no data; specify another backup",
@@ -130,6 +130,11 @@ async fn restore_pinned(
         reporter.report_message(format!("shard {shard} is skipped: {error:#}"));
         job.manifest.copies.retain(|copy| copy.shard != *shard);
     }
+    ensure!(
+        job.non_empty_copies().next().is_some(),
+        "no shard of backup {} can be restored; specify another backup",
+        job.manifest.name
+    );
 
     let mut resharding = None;
     if is_resharding {

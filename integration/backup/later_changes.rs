@@ -5,7 +5,7 @@ use std::fs;
 use anyhow::{Context, Result, ensure};
 use tricord_testkit::{SingleProcess, eventually};
 
-use super::{TIMEOUT, backup, backup_dirs, restore};
+use super::{TIMEOUT, backup, backup_dirs, part_files, restore};
 use crate::BINARY;
 use crate::faults::run_tricord;
 
@@ -23,16 +23,24 @@ async fn next_backup_does_not_reuse_corrupt_files() -> Result<()> {
 
     let first = backup_dirs(&location)?.pop().context("no backup")?;
     for file in
-        fs::read_dir(first)?.flatten().filter(|file| file.file_name().to_string_lossy().starts_with("shard"))
+        fs::read_dir(&first)?.flatten().filter(|file| file.file_name().to_string_lossy().starts_with("shard"))
     {
         fs::write(file.path(), vec![0; usize::try_from(file.metadata()?.len())?])?;
     }
     let output = backup(source.rpc(), &location, &[]).await?;
 
     let target = start().await?;
+    let from = format!("--from={}", first.display());
+    let nothing = run_tricord(&["cluster", "restore", &from, "--partial", "--metadata", target.rpc()]).await;
+    ensure!(format!("{nothing:?}").contains("no shard of backup"), "{nothing:?}");
+
     restore(target.rpc(), &location).await?;
     assert_eq!(target.client().value("orders", None).await?, 7.0);
     ensure!(output.contains("is corrupt"), "{output}");
+
+    part_files(&location)?.iter().try_for_each(fs::remove_file)?;
+    let list = run_tricord(&["cluster", "backups", &format!("--in={}", location.display())]).await?;
+    ensure!(list.matches("lacks").count() == 2, "{list}");
     Ok(())
 }
 

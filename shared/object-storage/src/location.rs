@@ -30,6 +30,12 @@ const URL_SCHEMES: [&str; 3] = ["s3", "gs", "az"];
 const ENV_PREFIXES: [&str; 3] = ["AWS_", "GOOGLE_", "AZURE_"];
 /// Timeout of one object storage request.
 const REQUEST_TIMEOUT: &str = "300s";
+const DEFAULT_OPTIONS: [(&str, &str); 2] = [
+    // Files are deleted one at a time, and some S3-compatible stores do not support `DeleteObjects`.
+    ("aws_disable_bulk_delete", "true"),
+    // A bucket with Object Lock rejects uploads without a checksum.
+    ("aws_checksum_algorithm", "sha256"),
+];
 
 /// A directory, or a prefix in object storage.
 #[derive(Clone, Debug)]
@@ -93,6 +99,7 @@ impl StorageLocation {
             "the URL must not contain credentials, a port or a query; pass credentials in environment \
              variables such as AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
         );
+        ensure!(url.fragment().is_none(), "the URL must not contain a #; write it as %23");
         let display_name = text.trim_end_matches('/').to_owned();
         if url.scheme() == "file" {
             let Ok(dir) = url.to_file_path() else {
@@ -182,7 +189,7 @@ impl StorageLocation {
         listed.with_context(|| format!("cannot list {}", self.display_name))
     }
 
-    /// Lists the files in a subdirectory of the location.
+    /// Lists the files in a subdirectory of the location, or in the location itself if `directory` is empty.
     #[tricord_runtime::boxed_future]
     pub async fn list_files(&self, directory: &str) -> Result<Vec<ObjectInfo>> {
         let listed = match &self.backend {
@@ -191,7 +198,9 @@ impl StorageLocation {
                 run_blocking(move || list_dir_files(&dir)).await
             }
             StorageBackend::ObjectStorage { store, prefix, retrier } => {
-                let (prefix, display_name) = (prefix.clone().join(directory), self.display_file(directory));
+                let prefix =
+                    if directory.is_empty() { prefix.clone() } else { prefix.clone().join(directory) };
+                let display_name = self.display_file(directory);
                 let list = || store.list(Some(&prefix)).try_collect::<Vec<ObjectMeta>>();
                 let listed = retrier.run(&display_name, 0, list).await;
                 let to_info = |object: ObjectMeta| ObjectInfo {
@@ -335,10 +344,12 @@ fn storage_options(variables: impl Iterator<Item = (OsString, OsString)>) -> Vec
     }
     options.push(("timeout".to_owned(), REQUEST_TIMEOUT.to_owned()));
 
-    // Files are deleted one at a time, and some S3-compatible stores do not support `DeleteObjects`. This option
-    // comes first, so that the environment can override it.
-    options.insert(0, ("aws_disable_bulk_delete".to_owned(), "true".to_owned()));
-    options
+    // The defaults come first, so that the environment can override them.
+    DEFAULT_OPTIONS
+        .map(|(name, value)| (name.to_owned(), value.to_owned()))
+        .into_iter()
+        .chain(options)
+        .collect()
 }
 
 fn object_key(prefix: &Key, name: &str) -> Key {
@@ -526,6 +537,9 @@ mod tests {
             );
         }
         assert!(error_for("ftp://host/x").contains("unsupported URL scheme"));
+        for url in ["file:///backup/set#weekly", "s3://bucket/set#"] {
+            assert!(error_for(url).contains("%23"), "{url}");
+        }
         assert_eq!(
             StorageLocation::open(Path::new("file:///srv/backup"), []).unwrap().display_name(),
             "/srv/backup"
@@ -538,6 +552,7 @@ mod tests {
             storage_options(pairs.iter().map(|(name, value)| ((*name).into(), (*value).into())))
         };
         let options = options_for(&[("AWS_ENDPOINT", "http://127.0.0.1:9000"), ("TOKEN", "x")]);
+        assert!(options.contains(&("aws_checksum_algorithm".to_owned(), "sha256".to_owned())));
         assert!(options.contains(&("aws_endpoint".to_owned(), "http://127.0.0.1:9000".to_owned())));
         assert!(
             options.iter().any(|(name, _)| name == "allow_http")

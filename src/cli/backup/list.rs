@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use anyhow::Result;
 use clap::Args;
 use serde::Serialize;
-use tricord_backup::{BackupManifest, list_backups};
+use tricord_backup::{BackupManifest, StoredFiles, list_backups};
 use tricord_cli::table;
 
 use super::open_location;
@@ -74,10 +74,15 @@ impl BackupRow {
 /// Runs the command.
 pub(crate) async fn run(arguments: &ListArguments) -> Result<()> {
     let location = open_location(&arguments.location)?;
+    let backups = list_backups(&location).await?;
+    // This listing comes second, so it has the files of every backup that had finished before the first.
+    let stored = StoredFiles::list(&location).await?;
+
     let mut rows = Vec::new();
-    for backup in list_backups(&location).await? {
-        let (state, manifest) = match BackupManifest::find(&location, &backup.name).await {
-            Ok(Some(manifest)) => (describe_state(&manifest), Some(manifest)),
+    for backup in backups {
+        let found = BackupManifest::find(&location, &backup.name).await;
+        let (state, manifest) = match found.map(|manifest| manifest.filter(|_| backup.has_manifest())) {
+            Ok(Some(manifest)) => (describe_state(&manifest, &stored), Some(manifest)),
             Ok(None) if backup.is_in_progress() => {
                 // The directory has a marker, which a running backup, check or restore writes. This text is
                 // part of the JSON output and must not change.
@@ -94,7 +99,7 @@ pub(crate) async fn run(arguments: &ListArguments) -> Result<()> {
     if rows.is_empty()
         && let Some(manifest) = BackupManifest::find(&location, "").await?
     {
-        rows.push(BackupRow::new(".", describe_state(&manifest), Some(manifest)));
+        rows.push(BackupRow::new(".", describe_state(&manifest, &stored), Some(manifest)));
     }
     table::print(&match rows.as_slice() {
         _ if arguments.json => format!("{}\n", serde_json::to_string_pretty(&rows)?),
@@ -107,7 +112,15 @@ pub(crate) async fn run(arguments: &ListArguments) -> Result<()> {
 }
 
 /// Returns the value of the `state` field. The values are part of the JSON output and must not change.
-fn describe_state(manifest: &BackupManifest) -> String {
+fn describe_state(manifest: &BackupManifest, stored: &StoredFiles) -> String {
+    let missing_files = stored.find_missing(manifest);
+    if let Some(first) = missing_files.first() {
+        return format!(
+            "lacks {}, including {first}",
+            table::format_count(missing_files.len() as u64, "file")
+        );
+    }
+
     let cold_files = manifest.missing_cold_files() as u64;
     match manifest.missing.len() as u64 {
         0 if cold_files > 0 => format!("lacks {}", table::format_count(cold_files, "cold file")),

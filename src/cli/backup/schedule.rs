@@ -21,6 +21,8 @@ use crate::server::process::ProcessContext;
 /// The delay after the first failure. It doubles with each further failure.
 const INITIAL_BACKOFF: Duration = Duration::from_secs(60);
 const MAX_BACKOFF: Duration = Duration::from_secs(3_600);
+/// Interval at which the location is checked for lost files between two backups.
+const CHECK_INTERVAL: Duration = Duration::from_secs(3_600);
 /// Reports progress rarely, because the stderr of a long-running process usually goes to a log.
 const LOG_REPORTER: ProgressReporter =
     ProgressReporter { progress_interval: Duration::from_secs(600), ..REPORTER };
@@ -38,7 +40,7 @@ impl BackupMetrics {
         Self {
             last_success: metrics.gauge(
                 "tricord_backup_last_success_timestamp_seconds",
-                "Start time of the newest backup in the backup location, or 0 if there is none",
+                "Start time of the newest backup whose files all exist, or 0 if there is none",
             ),
             duration: metrics
                 .gauge("tricord_backup_last_duration_seconds", "Duration of the last successful backup"),
@@ -90,7 +92,7 @@ pub(crate) async fn run(
             let wait = match backup_if_due(cluster, arguments, interval, &metrics).await {
                 Ok(wait) => {
                     failures = 0;
-                    wait
+                    wait.min(CHECK_INTERVAL)
                 }
                 Err(error) => {
                     metrics.failures.inc();
@@ -121,12 +123,12 @@ async fn backup_if_due(
 ) -> Result<Duration> {
     let map = wait_for_map(cluster, arguments).await?;
     let location = open_location(&arguments.into)?;
-    if let Some(newest) = newest_backup_time(&location, &map.cluster_id).await? {
-        metrics.record_success(newest);
-        if let Some(wait) = time_until_due(newest, jiff::Timestamp::now(), interval) {
-            return Ok(wait);
-        }
+    let newest = newest_backup_time(&location, &map.cluster_id).await?;
+    metrics.record_success(newest.unwrap_or_default());
+    if let Some(wait) = newest.and_then(|newest| time_until_due(newest, jiff::Timestamp::now(), interval)) {
+        return Ok(wait);
     }
+
     let started = Instant::now();
     let manifest = create_from_arguments(cluster, &map, arguments, LOG_REPORTER).await?;
     metrics.duration.set(i64::try_from(started.elapsed().as_secs())?);
