@@ -9,7 +9,7 @@ use futures::{StreamExt, TryStreamExt};
 use tokio::time::timeout;
 use tricord_cluster_status::pluralize;
 use tricord_metadata_client::ClusterHandle;
-use tricord_model::{ByteSize, NodeId, ShardId};
+use tricord_model::{ByteSize, NodeId, RecordedDeletion, ShardId};
 use tricord_object_storage::StorageLocation;
 use tricord_routing::ShardMap;
 use tricord_runtime::ByteThrottle;
@@ -71,11 +71,13 @@ enum CopyError {
 }
 
 /// Creates a backup of the cluster that `map` describes, then deletes expired backups and unreferenced files.
+/// The caller must read `data_deletions` from the cluster before this call.
 ///
 /// The backup is durable when this returns. After an error, its files are deleted if possible.
 pub async fn create_backup(
     cluster: &ClusterHandle,
     map: &ShardMap,
+    data_deletions: Option<Vec<RecordedDeletion>>,
     location: &StorageLocation,
     options: BackupOptions,
     reporter: ProgressReporter,
@@ -141,6 +143,7 @@ pub async fn create_backup(
             copies,
             limits: map.limits.clone(),
             tenant_deletions: map.tenant_deletions.clone(),
+            data_deletions,
             derives_instances: map.derives_instances,
             write_rules: map
                 .write_rules

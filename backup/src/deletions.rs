@@ -1,54 +1,107 @@
-//! Repeats the deletions of tenants after a restore, so that it does not bring them back.
+//! Finds the deletions that followed a backup, so that its restore does not bring back tenants or data.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
 use tricord_metadata_client::ClusterHandle;
+use tricord_model::RecordedDeletion;
 use tricord_object_storage::StorageLocation;
-use tricord_routing::TenantDeletions;
+use tricord_routing::{TenantDeletion, TenantDeletions};
 use tricord_wire::proto::metadata::DeleteTenantRequest;
 use tricord_wire::proto::metadata::delete_tenant_request::Action;
 
 use crate::manifest::BackupManifest;
+use crate::manifest_cache::ManifestCache;
 use crate::progress::ProgressReporter;
-use crate::repository::list_backups;
+use crate::repository::{list_backups, sort_by_data};
 
 /// A deletion that had not started may have been canceled after the backup, so the operator needs time to cancel it again.
 const MIN_GRACE_MS: u64 = 86_400_000;
 
-/// Returns the deletions that `restored` or a later backup of its cluster records.
-pub(crate) async fn find_deletions(
+/// The deletions that a restore repeats.
+pub(crate) struct LaterDeletions {
+    pub(crate) tenants: TenantDeletions,
+    pub(crate) data: BTreeSet<RecordedDeletion>,
+}
+
+impl LaterDeletions {
+    /// Returns the deletions of tenants that `restored` or a later backup of its cluster records, and the deletes and
+    /// erasures that only a later backup records.
+    pub(crate) async fn find(
+        location: &StorageLocation,
+        restored: &BackupManifest,
+        reporter: ProgressReporter,
+    ) -> Result<Self> {
+        let mut deletions = Self { tenants: restored.tenant_deletions.clone(), data: BTreeSet::new() };
+        for name in list_later_backups(location, restored, reporter).await {
+            let Some(later) = BackupManifest::find(location, &name).await? else { continue };
+
+            // A scheduled deletion may have been canceled. A finished one counts even if its name was released.
+            deletions.tenants.retain(|_, deletion| deletion.has_started());
+            deletions.tenants = later.tenant_deletions.into_iter().chain(deletions.tenants).collect();
+            deletions.data.extend(later.data_deletions.into_iter().flatten());
+        }
+
+        // Repeating an earlier deletion would remove the matching data that was written after it.
+        if let Some(earlier) = &restored.data_deletions {
+            for deletion in earlier {
+                deletions.data.remove(deletion);
+            }
+        } else {
+            let created: jiff::Timestamp = restored.created.parse()?;
+            deletions.data.retain(|deletion| deletion.time_ms >= created.as_millisecond());
+        }
+        Ok(deletions)
+    }
+
+    /// Drops the deletions that the operator has declined or that a tenant's deletion covers, and reports the others.
+    pub(crate) fn select(&mut self, keeps_tenants: bool, keeps_data: bool, reporter: ProgressReporter) {
+        self.tenants.retain(|_, _| !keeps_tenants);
+        for tenant in self.tenants.keys() {
+            reporter.report_message(format!(
+                "the deletion of tenant {tenant} will be repeated; --keep-deleted-tenants prevents that"
+            ));
+        }
+
+        let is_deleted = |tenant: &str| self.tenants.get(tenant).is_some_and(TenantDeletion::has_started);
+        self.data.retain(|deletion| !keeps_data && !is_deleted(&deletion.tenant));
+        let tenants: BTreeSet<&str> = self.data.iter().map(|deletion| deletion.tenant.as_str()).collect();
+        for tenant in tenants {
+            reporter.report_message(format!(
+                "later deletes and erasures in tenant {tenant} will be repeated; --keep-deleted-data prevents that"
+            ));
+        }
+    }
+}
+
+/// Returns the names of the backups of the same cluster that follow `restored`, oldest first.
+async fn list_later_backups(
     location: &StorageLocation,
     restored: &BackupManifest,
     reporter: ProgressReporter,
-) -> TenantDeletions {
+) -> Vec<String> {
     let report = |error: anyhow::Error| {
-        reporter.report_message(format!("cannot check later backups for deleted tenants: {error:#}"))
+        reporter.report_message(format!("cannot check later backups for deletions: {error:#}"))
     };
     let directories = list_backups(location).await.map_err(report).unwrap_or_default();
 
-    let mut deletions = restored.tenant_deletions.clone();
+    let mut manifests = ManifestCache::default();
+    let mut backups = Vec::new();
     for directory in directories {
         if directory.has_manifest()
-            && directory.name > restored.name
-            && let Ok(later) = BackupManifest::read(location, &directory.name).await.map_err(report)
-            && later.cluster_id == restored.cluster_id
+            && let Ok(Some(backup)) = manifests.find(location, &directory.name).await.map_err(report)
+            && backup.cluster_id == restored.cluster_id
         {
-            // A scheduled deletion may have been canceled. A finished one counts even if its name was released.
-            deletions.retain(|_, deletion| deletion.has_started());
-            deletions = later.tenant_deletions.into_iter().chain(deletions).collect();
+            backups.push((directory.name, backup));
         }
     }
 
-    for tenant in deletions.keys() {
-        reporter.report_message(format!(
-            "the deletion of tenant {tenant} will be repeated; --keep-deleted-tenants prevents that"
-        ));
-    }
-    deletions
+    let names = sort_by_data(backups).into_iter().map(|(name, _)| name);
+    names.skip_while(|name| *name != restored.name).skip(1).collect()
 }
 
-/// Schedules each deletion with the rest of its grace period.
+/// Schedules each tenant's deletion with the rest of its grace period.
 pub(crate) async fn repeat_deletions(
     cluster: &ClusterHandle,
     deletions: &TenantDeletions,

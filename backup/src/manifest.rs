@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use anyhow::{Context, Result, bail, ensure};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-use tricord_model::{TenantOverrides, TokenCredentials};
+use tricord_model::{RecordedDeletion, TenantOverrides, TokenCredentials};
 use tricord_object_storage::StorageLocation;
 use tricord_routing::TenantDeletions;
 use tricord_wire::proto::datanode as pb;
@@ -62,6 +62,9 @@ pub struct BackupManifest {
     /// The tenants whose deletion was scheduled, running or finished.
     #[serde(default, skip_serializing_if = "TenantDeletions::is_empty")]
     pub(crate) tenant_deletions: TenantDeletions,
+    /// The recent deletes and erasures that preceded the backup. `None` if they are unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) data_deletions: Option<Vec<RecordedDeletion>>,
     /// Tokens. Only the hashes of their secrets are stored.
     #[serde(default, skip_serializing_if = "TokenCredentials::is_empty")]
     pub(crate) credentials: TokenCredentials,

@@ -495,6 +495,7 @@ mod tests {
             write_rules: Default::default(),
             derives_instances: false,
             tenant_deletions: Default::default(),
+            data_deletions: None,
             credentials: Default::default(),
             configuration: Default::default(),
         };

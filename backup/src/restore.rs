@@ -11,16 +11,15 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 use futures::{StreamExt, TryStreamExt};
 use tricord_metadata_client::{ClusterHandle, convert};
-use tricord_model::ShardId;
+use tricord_model::{RecordedDeletion, ShardId};
 use tricord_object_storage::StorageLocation;
-use tricord_routing::TenantDeletions;
 use tricord_routing::{RestoreState, STORE_FORMAT_LEVEL, ShardMap};
 use tricord_runtime::ByteThrottle;
 use tricord_wire::Resharder;
 use tricord_wire::proto::{datanode as pb, metadata};
 
 use crate::configuration::ConfigurationBackup;
-use crate::deletions::{find_deletions, repeat_deletions};
+use crate::deletions::{LaterDeletions, repeat_deletions};
 use crate::manifest::{BackupManifest, ShardBackup};
 use crate::parts::{self, MAX_ATTEMPTS, MAX_CONCURRENT_TRANSFERS, RETRY_DELAY};
 use crate::progress::{OperationPhase, ProgressCounters, ProgressReporter};
@@ -40,6 +39,8 @@ pub struct RestoreOptions {
     pub allow_approximate: bool,
     /// Do not repeat the deletions of tenants that the backups record.
     pub keep_deleted_tenants: bool,
+    /// Do not repeat the deletes and erasures that later backups record.
+    pub keep_deleted_data: bool,
     /// Rate limit for sending data, or 0 for none.
     pub max_bytes_per_s: u64,
     /// Timeout for the restored shards to reach `min_insync` replicas. `None` waits indefinitely.
@@ -63,7 +64,7 @@ struct RestoreJob<'a> {
 
 /// Restores the backup `from`, or the newest backup if `from` is a location. Calling this function again
 /// resumes an interrupted restore. If the cluster has another shard count than the backup, `new_resharder` is called
-/// with the cluster's shard map and the backup's shard count.
+/// with the cluster's shard map and the backup's shard count. `delete_data` must repeat the given deletes and erasures.
 ///
 /// Returns the manifest, without the shards that were skipped.
 pub async fn restore_backup(
@@ -72,8 +73,10 @@ pub async fn restore_backup(
     options: RestoreOptions,
     reporter: ProgressReporter,
     new_resharder: impl FnOnce(&ShardMap, u32) -> Result<Box<dyn Resharder>>,
+    delete_data: impl AsyncFnOnce(Vec<RecordedDeletion>) -> Result<()>,
 ) -> Result<BackupManifest> {
-    repository::with_files_pinned(from, restore_pinned(cluster, from, options, reporter, new_resharder)).await
+    let restoring = restore_pinned(cluster, from, options, reporter, new_resharder, delete_data);
+    repository::with_files_pinned(from, restoring).await
 }
 
 async fn restore_pinned(
@@ -82,6 +85,7 @@ async fn restore_pinned(
     options: RestoreOptions,
     reporter: ProgressReporter,
     new_resharder: impl FnOnce(&ShardMap, u32) -> Result<Box<dyn Resharder>>,
+    delete_data: impl AsyncFnOnce(Vec<RecordedDeletion>) -> Result<()>,
 ) -> Result<BackupManifest> {
     let RestoreOptions { allow_partial, max_bytes_per_s, replication_timeout, timeout, .. } = options;
     let (location, manifest) = repository::find_backup(from, reporter).await?;
@@ -102,10 +106,8 @@ async fn restore_pinned(
         reporter.report_message(format!("cold storage file {name} is skipped: it is not in the backup"));
     }
 
-    let deletions = match options.keep_deleted_tenants {
-        true => TenantDeletions::new(),
-        false => find_deletions(&location, &manifest, reporter).await,
-    };
+    let mut deletions = LaterDeletions::find(&location, &manifest, reporter).await?;
+    deletions.select(options.keep_deleted_tenants, options.keep_deleted_data, reporter);
 
     let ready = cluster.wait_ready(timeout).await;
     let map = ready.context(
@@ -164,7 +166,7 @@ async fn restore_pinned(
         )
     };
     restoring.await.context("the restore has not finished; run the command again to resume it")?;
-    repeat_deletions(cluster, &deletions, timeout).await?;
+    repeat_deletions(cluster, &deletions.tenants, timeout).await?;
     if let Err(error) = job.wait_for_state(false).await {
         reporter.report_message(format!(
             "the restore has finished, but not every data node has confirmed it: {error:#}"
@@ -174,9 +176,9 @@ async fn restore_pinned(
         reporter.report_message(warning);
     }
     // A write is replicated before it is acknowledged.
-    if !is_resharding {
-        job.wait_for_replication(replication_timeout).await?;
-    }
+    let replicated = if is_resharding { Ok(()) } else { job.wait_for_replication(replication_timeout).await };
+    // A delete needs `min_insync` replicas. If they are missing, its error is the more important one.
+    delete_data(Vec::from_iter(deletions.data)).await.and(replicated)?;
     Ok(job.manifest)
 }
 

@@ -1,16 +1,16 @@
-//! Tests of what happens after a backup: a file becomes corrupt, or a tenant is deleted.
+//! Tests of what happens after a backup: a file becomes corrupt, or a tenant or data is deleted.
 
 use std::fs;
 
 use anyhow::{Context, Result, ensure};
-use tricord_testkit::{SingleProcess, eventually};
+use tricord_testkit::{SingleProcess, TestClient, TestSpan, eventually, now_ns};
 
-use super::{TIMEOUT, backup, backup_dirs, part_files, restore};
+use super::{ADMIN_API_FLAG, TIMEOUT, backup, backup_dirs, part_files, restore};
 use crate::BINARY;
 use crate::faults::run_tricord;
 
 async fn start() -> Result<SingleProcess> {
-    SingleProcess::builder(BINARY).flags(["--shards=1"]).start().await
+    SingleProcess::builder(BINARY).flags(["--shards=1", ADMIN_API_FLAG]).start().await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -44,6 +44,16 @@ async fn next_backup_does_not_reuse_corrupt_files() -> Result<()> {
     Ok(())
 }
 
+async fn delete_series(client: &TestClient, name: &str) -> Result<()> {
+    client.post_form("/api/v1/admin/tsdb/delete_series", &[("match[]", name)]).await?.success().map(drop)
+}
+
+/// Returns whether the series `mistake` and any trace exist.
+async fn find_deleted_data(client: &TestClient) -> Result<(bool, bool)> {
+    let traces = client.get("/tempo/api/search", &[("q", "{}")]).await?.success()?;
+    Ok((!client.query("mistake", None).await?.is_empty(), traces.text().contains("traceID")))
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn restore_repeats_the_deletions_that_later_backups_record() -> Result<()> {
     let source = start().await?;
@@ -51,16 +61,27 @@ async fn restore_repeats_the_deletions_that_later_backups_record() -> Result<()>
     for tenant in ["deleted", "scheduled"] {
         source.client().with_tenant(tenant).import("orders 7\n").await?;
     }
+    let client = source.client();
+    client.import("rewritten 1\n").await?;
+    delete_series(&client, "rewritten").await?;
+    client.import("rewritten 2\nmistake 1\n").await?;
+    client
+        .export_spans(&[("service.name", "shop")], &[TestSpan::new(1, 1, "GET", now_ns(), now_ns())])
+        .await?;
     backup(source.rpc(), &location, &[]).await?;
     let first = backup_dirs(&location)?.pop().context("no backup")?;
 
     for (tenant, grace) in [("deleted", "--grace=0s"), ("scheduled", "--grace=1d")] {
         run_tricord(&["tenant", "delete", tenant, grace, "--yes", "--metadata", source.rpc()]).await?;
     }
+    delete_series(&client, "mistake").await?;
+    client.post_form("/api/v1/admin/traces/erase", &[("q", "{}")]).await?.success()?;
     backup(source.rpc(), &location, &[]).await?;
 
     let target = start().await?;
     restore(target.rpc(), &first).await?;
+    assert_eq!(find_deleted_data(&target.client()).await?, (false, false));
+    assert_eq!(target.client().value("rewritten", None).await?, 2.0, "an earlier delete was repeated");
     eventually(TIMEOUT, || async {
         let list = run_tricord(&["tenant", "list", "--metadata", target.rpc()]).await?;
         ensure!(
@@ -74,9 +95,10 @@ async fn restore_repeats_the_deletions_that_later_backups_record() -> Result<()>
 
     let target = start().await?;
     let from = format!("--from={}", first.display());
+    let (tenants, data) = ("--keep-deleted-tenants", "--keep-deleted-data");
     let output =
-        run_tricord(&["cluster", "restore", &from, "--keep-deleted-tenants", "--metadata", target.rpc()])
-            .await?;
+        run_tricord(&["cluster", "restore", &from, tenants, data, "--metadata", target.rpc()]).await?;
+    assert_eq!(find_deleted_data(&target.client()).await?, (true, true));
     let list = run_tricord(&["tenant", "list", "--metadata", target.rpc()]).await?;
     ensure!(!list.contains("will be deleted"), "{output}{list}");
     assert_eq!(target.client().with_tenant("deleted").value("orders", None).await?, 7.0);

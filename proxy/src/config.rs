@@ -151,7 +151,10 @@ impl Config {
     }
 
     /// Validates the settings that the engine uses, and converts them.
-    pub(crate) fn engine_settings(&self) -> Result<EngineSettings, Error> {
+    ///
+    /// # Errors
+    /// [`Error::BadData`] if a setting is invalid.
+    pub fn engine_settings(&self) -> Result<EngineSettings, Error> {
         for (name, duration) in [
             ("query_timeout", self.query_timeout),
             ("lookback_delta", self.lookback_delta),

@@ -1,6 +1,7 @@
 //! Arguments and output of the backup commands. `tricord_backup` implements the operations.
 
 pub(super) mod create;
+mod deletions;
 pub(super) mod list;
 pub(super) mod restore;
 pub(super) mod schedule;

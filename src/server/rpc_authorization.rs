@@ -40,8 +40,9 @@ const ALLOWED_ROLES: [(&str, &[&str]); 43] = [
     ("/tricord.datanode.v1.DataNode/ReadAgentDictionary", &["ingester"]),
     ("/tricord.datanode.v1.DataNode/DeleteAgentDictionary", &["ingester"]),
     ("/tricord.datanode.v1.DataNode/SyncAgents", &["proxy"]),
-    ("/tricord.datanode.v1.DataNode/Delete", &["proxy"]),
-    ("/tricord.datanode.v1.DataNode/Execute", &["proxy"]),
+    // A backup reads the record of deletions, and a restore repeats them.
+    ("/tricord.datanode.v1.DataNode/Delete", &["proxy", "admin"]),
+    ("/tricord.datanode.v1.DataNode/Execute", &["proxy", "admin"]),
     ("/tricord.datanode.v1.DataNode/Flush", &["proxy", "admin"]),
     ("/tricord.datanode.v1.DataNode/Replicate", &["querier"]),
     ("/tricord.datanode.v1.DataNode/Beacon", &["querier"]),

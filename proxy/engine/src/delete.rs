@@ -10,6 +10,7 @@ use tricord_routing::PROFILE_DELETES_FORMAT_LEVEL;
 use tricord_runtime::now_ms;
 
 use crate::delete_command::delete_in_shards;
+use crate::deletion_log;
 use crate::engine::Engine;
 use crate::error::Error;
 use crate::logql::LogQueryExecutor;
@@ -53,8 +54,8 @@ async fn has_match(engine: &Engine, tenant: &Tenant, deletion: &DeletionSpec) ->
     Ok(!executor.query_lines(query).await?.lines.is_empty())
 }
 
-/// Applies a client's `deletion` on all shards, unless it selects by tags. Downsampled series lose whole
-/// intervals.
+/// Applies a client's `deletion` on all shards and records it in the [`deletion_log`], unless it selects by tags.
+/// Downsampled series lose whole intervals.
 ///
 /// # Errors
 /// [`Error::BadData`] if `deletion` mentions a tag or the cluster label, the error from loading the tag
@@ -69,16 +70,25 @@ pub async fn delete(engine: &Engine, tenant: &Tenant, deletion: &DeletionSpec) -
             let message = "cannot delete profiles until all nodes are upgraded; see `tricord cluster status`";
             return Err(Error::Unavailable(message.to_owned()));
         }
-        return delete_unchecked(engine, tenant, deletion).await;
+        return delete_and_record(engine, tenant, deletion).await;
     }
 
     // Widen the delete here, so that all shards get the same time range. Series without a rule are unaffected.
     for cutoff in engine.settings().retention.downsampling().cutoffs(tenant, now_ms()) {
         if let Some(widened) = cutoff.widen(deletion) {
-            delete_unchecked(engine, tenant, &widened).await?;
+            delete_and_record(engine, tenant, &widened).await?;
         }
     }
-    delete_unchecked(engine, tenant, deletion).await
+    delete_and_record(engine, tenant, deletion).await
+}
+
+/// The record comes second, so a backup that has the record does not have the data.
+async fn delete_and_record(engine: &Engine, tenant: &Tenant, deletion: &DeletionSpec) -> Result<(), Error> {
+    delete_unchecked(engine, tenant, deletion).await?;
+    if deletion.pin_query.is_some() {
+        return Ok(());
+    }
+    deletion_log::record(engine, tenant, deletion).await
 }
 
 /// Fails if a federated tenant selects by the cluster label. Data nodes compare stored labels only, so a

@@ -19,6 +19,7 @@ use tricord_wire::proto::datanode::{NodeStatusRequest, NodeStatusResponse};
 
 use crate::delete::reject_cluster_label;
 use crate::delete_command::delete_in_shards;
+use crate::deletion_log;
 use crate::engine::Engine;
 use crate::error::Error;
 use crate::merge::trace::{merge_spans, merge_traces};
@@ -178,6 +179,15 @@ fn summarize(spans: &[SpanRecord]) -> Option<TraceSummary> {
 /// Names a shard that did not acknowledge the erasure. Other shards may have applied it.
 #[tricord_runtime::boxed_future]
 pub async fn erase(engine: &Engine, tenant: &Tenant, ids: &BTreeSet<TraceId>) -> Result<(), Error> {
+    // The record comes first, because a repeated search would not find the erased traces again.
+    if !tenant.is_archive() {
+        let ids: Vec<TraceId> = ids.iter().copied().collect();
+        for chunk in ids.chunks(MAX_FOUND_TRACES) {
+            let Some(erasure) = DeletionSpec::erasure(chunk.to_vec()) else { continue };
+            deletion_log::record(engine, tenant, &erasure).await?;
+        }
+    }
+
     let shard_count = engine.scatter().cluster().map().shard_count();
     let mut ids_by_shard: BTreeMap<ShardId, Vec<TraceId>> = BTreeMap::new();
     for id in ids {

@@ -16,7 +16,7 @@
 //! | [`series_reader`] | raw samples, one selector at a time |
 //! | [`rules`] | complete results for the ruler |
 //! | [`member_query`] | the fragments that the entry point of a [`federation`] sends to this cluster |
-//! | [`delete`] | deletes and trace pins |
+//! | [`delete`], [`deletion_log`] | deletes and trace pins, and the record of deletes for backups |
 //! | [`write`](mod@write), [`documents`] | writes to archives, and small named documents stored there |
 //! | [`journal`], [`scheduled_jobs`] | the results and progress of scheduled SQL and roll-ups |
 //!
@@ -36,6 +36,7 @@ mod cluster_name;
 mod context;
 pub mod delete;
 mod delete_command;
+pub mod deletion_log;
 mod document_cache;
 pub mod documents;
 pub mod edit_lock;

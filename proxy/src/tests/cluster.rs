@@ -249,8 +249,10 @@ fn run_promql(
 
 #[async_trait::async_trait]
 impl DataNode for FakeNode {
-    async fn write(&self, _: pb::WriteRequest) -> Result<pb::WriteResponse, WireError> {
-        Err(WireError::internal("not part of this test"))
+    async fn write(&self, request: pb::WriteRequest) -> Result<pb::WriteResponse, WireError> {
+        let discard =
+            |part: &pb::ShardWrite| pb::ShardWriteResult { shard: part.shard, ..Default::default() };
+        Ok(pb::WriteResponse { shards: request.shards.iter().map(discard).collect() })
     }
 
     async fn delete(&self, request: pb::DeleteRequest) -> Result<pb::WriteResponse, WireError> {

@@ -1,7 +1,9 @@
 //! The selectors and time range of a delete request, and their encoding.
 
+use serde::{Deserialize, Serialize};
+
 use crate::codec::{CodecError, Reader, Writer};
-use crate::{Labels, MatchOp, Matcher, TraceId};
+use crate::{Labels, MatchOp, Matcher, Tenant, TraceId};
 
 /// Selects the samples, log records or profiles to delete, by series or stream selectors and a time range. Requests to
 /// pin or erase traces use the same type.
@@ -156,6 +158,36 @@ impl DeletionSpec {
             erased_traces: Vec::new(),
             deletes_profiles,
         })
+    }
+}
+
+/// A delete or erasure that a client has requested, as backups store it. The order is chronological.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct RecordedDeletion {
+    /// The time of the request in Unix milliseconds.
+    pub time_ms: i64,
+    /// The name of the tenant.
+    pub tenant: String,
+    /// The encoded [`DeletionSpec`] in hex.
+    pub spec: String,
+}
+
+impl RecordedDeletion {
+    /// Creates the record of a request.
+    #[must_use]
+    pub fn new(time_ms: i64, tenant: &Tenant, deletion: &DeletionSpec) -> Self {
+        let mut bytes = Vec::new();
+        deletion.encode(&mut Writer::new(&mut bytes));
+        Self { time_ms, tenant: tenant.as_str().to_owned(), spec: hex::encode(bytes) }
+    }
+
+    /// Returns the request's selectors and time range.
+    ///
+    /// # Errors
+    /// Same as [`DeletionSpec::decode`].
+    pub fn decode_spec(&self) -> Result<DeletionSpec, CodecError> {
+        let bytes = hex::decode(&self.spec).map_err(|_| CodecError::Invalid("deletion is not in hex"))?;
+        DeletionSpec::decode(&mut Reader::new(&bytes))
     }
 }
 

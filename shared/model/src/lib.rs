@@ -59,7 +59,7 @@ pub use batch::{
     SeriesBatch, SeriesData, SeriesView, decode_spans_batch, write_spans_batch,
 };
 pub use credentials::{Permission, SignInRequirement, TokenCredential, TokenCredentials};
-pub use deletion::DeletionSpec;
+pub use deletion::{DeletionSpec, RecordedDeletion};
 pub use error::ConfigError;
 pub use histogram::{BucketSpan, CUSTOM_BUCKETS_SCHEMA, CounterResetHint, FloatHistogram, HistogramError};
 pub use ids::{Epoch, NodeId, Seq, ShardId, Tenant, TenantError};

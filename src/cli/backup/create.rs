@@ -11,7 +11,7 @@ use tricord_metadata_client::{ClusterHandle, TcpDialer, discover_nodes};
 use tricord_model::ByteSize;
 use tricord_routing::ShardMap;
 
-use super::{REPORTER, ThrottleArguments, open_location};
+use super::{REPORTER, ThrottleArguments, deletions, open_location};
 use crate::cli::TimeoutArguments;
 
 const HELP: &str = "\
@@ -117,7 +117,8 @@ pub(super) async fn create_from_arguments(
         part_bytes: arguments.part_bytes,
         configuration_timeout: arguments.data_nodes.is_empty().then_some(arguments.timeout_arguments.timeout),
     };
-    create_backup(cluster, map, &open_location(&arguments.into)?, options, reporter).await
+    let location = open_location(&arguments.into)?;
+    create_backup(cluster, map, deletions::read(cluster).await?, &location, options, reporter).await
 }
 
 /// Prints one line about a finished backup.

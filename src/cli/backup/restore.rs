@@ -13,7 +13,7 @@ use tricord_routing::ShardMap;
 use tricord_wire::Resharder;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{REPORTER, ThrottleArguments, open_location};
+use super::{REPORTER, ThrottleArguments, deletions, open_location};
 use crate::cli::TimeoutArguments;
 
 const HELP: &str = "\
@@ -32,7 +32,7 @@ Examples:
 #[derive(Debug, Args)]
 #[command(after_help = HELP)]
 pub(crate) struct RestoreArguments {
-    /// Backup to restore: LOCATION for the newest backup, or LOCATION/NAME for a specific one (see
+    /// Backup to restore: LOCATION for the backup with the newest data, or LOCATION/NAME for a specific one (see
     /// `tricord cluster backups`)
     #[arg(long, value_name = "LOCATION")]
     from: PathBuf,
@@ -42,6 +42,9 @@ pub(crate) struct RestoreArguments {
     /// Bring back the tenants whose deletion this backup or a later one records
     #[arg(long)]
     keep_deleted_tenants: bool,
+    /// Bring back the data whose delete or erasure a later backup records
+    #[arg(long)]
+    keep_deleted_data: bool,
     /// With another shard count, accept that counts and averages over downsampled metrics and sampled traces change
     #[arg(long)]
     allow_approximate: bool,
@@ -63,6 +66,7 @@ pub(crate) async fn run(cluster: &ClusterHandle, arguments: &RestoreArguments) -
         allow_partial: arguments.partial,
         allow_approximate: arguments.allow_approximate,
         keep_deleted_tenants: arguments.keep_deleted_tenants,
+        keep_deleted_data: arguments.keep_deleted_data,
         max_bytes_per_s: arguments.throttle.bytes_per_s(),
         replication_timeout: arguments.wait,
         timeout: arguments.timeout_arguments.timeout,
@@ -77,8 +81,10 @@ pub(crate) async fn run(cluster: &ClusterHandle, arguments: &RestoreArguments) -
         Ok(Box::new(resharder.context("cannot use the directory for temporary files (--work-dir)")?))
     };
 
-    let manifest =
-        restore_backup(cluster, &open_location(&arguments.from)?, options, REPORTER, new_resharder).await?;
+    let delete_data = |recorded| deletions::repeat(cluster, recorded);
+
+    let from = open_location(&arguments.from)?;
+    let manifest = restore_backup(cluster, &from, options, REPORTER, new_resharder, delete_data).await?;
 
     let map = cluster.map();
     let mut change = String::new();
