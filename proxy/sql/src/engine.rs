@@ -19,12 +19,11 @@ use tricord_proxy_engine::sql::{admit, within_deadline};
 use tricord_proxy_engine::{Engine, Error as EngineError, QueryContext};
 
 use crate::error::SqlError;
-use crate::physical::{self, CancelOnDrop};
 use crate::query::{QueryDescription, SqlQuery};
 use crate::result::{ResultMessage, SqlResult, task_ended};
 use crate::scope::QueryScope;
 use crate::spill::SpillDirectory;
-use crate::{logical, session};
+use crate::{logical, physical, session};
 
 /// An `async fn` is compiled in the crate that awaits it. Boxing keeps each caller from compiling DataFusion's
 /// planner again.
@@ -127,7 +126,9 @@ impl SqlEngine {
         let (context, permit) = admit(&self.engine, context).await?;
         let scope = Arc::new(QueryScope::new(Arc::clone(&self.engine), context.clone(), &query));
         let new_session = Arc::clone(&self.new_session);
-        let describe = self.engine.memory().query().run(async move {
+        let memory = self.engine.memory().query();
+        let _guard = memory.claim();
+        let describe = memory.run(async move {
             let _permit = permit;
             let (state, statement) = session::open(new_session(), &scope, &query).await?;
             logical::describe(&state, statement, &query).await
@@ -151,6 +152,7 @@ impl SqlEngine {
 
         // The reservation of the memory pool must belong to the query.
         let memory = self.engine.memory().query();
+        let guard = memory.claim();
         let environment = allocation::with_account(Some(memory.clone()), || {
             self.spill.query_environment(self.engine.memory(), self.partitions)
         })?;
@@ -158,12 +160,12 @@ impl SqlEngine {
         let new_session = Arc::clone(&self.new_session);
         let task_scope = Arc::clone(&scope);
         let max_rows = self.max_rows;
-        let (cancellation, (schema_sender, schema)) = (CancelOnDrop::default(), oneshot::channel());
-        let (is_cancelled, (sender, messages)) = (cancellation.flag(), mpsc::channel(1));
+        let (schema_sender, schema) = oneshot::channel();
+        let (sender, messages) = mpsc::channel(1);
         let start = async move {
             let (state, statement) = session::open(new_session(), &task_scope, &query).await?;
             let plan = logical::plan(&state, statement, &query).await?;
-            let plan = physical::plan(&state, &plan, &is_cancelled).await?;
+            let plan = physical::plan(&state, &plan).await?;
             Ok::<_, SqlError>(execute_stream(
                 plan,
                 Arc::new(TaskContext::from(&state).with_runtime(environment)),
@@ -195,7 +197,7 @@ impl SqlEngine {
             messages: Some(messages),
             memory,
             last_batch: None,
-            _task: (task, cancellation),
+            _task: (task, guard),
         })
     }
 }

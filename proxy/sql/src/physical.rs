@@ -13,7 +13,6 @@ mod top_groups;
 
 use std::borrow::Cow;
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 
 use datafusion::config::ConfigOptions;
 use datafusion::error::Result;
@@ -23,21 +22,16 @@ use datafusion::physical_optimizer::PhysicalOptimizerRule;
 use datafusion::physical_optimizer::optimizer::PhysicalOptimizer;
 use datafusion::physical_plan::ExecutionPlan;
 
-pub(crate) use guards::CancelOnDrop;
 pub(crate) use table_scan::{TableScanExec, estimated_statistics};
 
-/// Returns the operators of an optimized plan. Joins stop when `is_cancelled` is set.
-pub(crate) async fn plan(
-    state: &SessionState,
-    plan: &LogicalPlan,
-    is_cancelled: &Arc<AtomicBool>,
-) -> Result<Arc<dyn ExecutionPlan>> {
+/// Returns the operators of an optimized plan.
+pub(crate) async fn plan(state: &SessionState, plan: &LogicalPlan) -> Result<Arc<dyn ExecutionPlan>> {
     let mut state = Cow::Borrowed(state);
     if top_groups::can_discard_groups(plan)? {
         state.to_mut().config_mut().options_mut().optimizer.enable_topk_aggregation = true;
     }
 
-    guards::add_guards(state.query_planner().create_physical_plan(plan, &*state).await?, is_cancelled)
+    guards::add_guards(state.query_planner().create_physical_plan(plan, &*state).await?)
 }
 
 /// Returns all physical optimizer rules, in the order in which they run.

@@ -11,10 +11,9 @@ use tokio_util::task::AbortOnDropHandle;
 use tricord_model::allocation;
 use tricord_proxy_engine::Error as EngineError;
 use tricord_proxy_engine::sql::within_deadline;
-use tricord_runtime::QueryMemory;
+use tricord_runtime::{QueryGuard, QueryMemory};
 
 use crate::error::SqlError;
-use crate::physical::CancelOnDrop;
 use crate::scope::{QueryReport, QueryScope};
 
 /// A batch, the end of the result, or an error.
@@ -30,7 +29,7 @@ pub struct SqlResult {
     /// Keeps the buffers of the last batch until the caller has dropped its copy. If the caller freed them, the
     /// query would remain charged for all rows that it has returned.
     pub(crate) last_batch: Option<RecordBatch>,
-    pub(crate) _task: (AbortOnDropHandle<()>, CancelOnDrop),
+    pub(crate) _task: (AbortOnDropHandle<()>, Option<QueryGuard>),
 }
 
 impl SqlResult {

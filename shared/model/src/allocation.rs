@@ -12,6 +12,8 @@
 //! Both functions stop a rejected query by unwinding to its entry point, so that evaluators need no error path for
 //! memory. Do not call them while state that outlives the query is inconsistent. They have no effect on a thread
 //! without an account.
+//!
+//! The account also tells long computations that their query has ended ([`is_abandoned`]).
 
 use std::any::Any;
 use std::cell::{Cell, RefCell};
@@ -33,6 +35,11 @@ thread_local! {
 pub trait MemoryAccount: Any + Send + Sync {
     /// Adds `bytes`, which may be negative, and returns whether the query may continue.
     fn add(&self, bytes: i64) -> bool;
+
+    /// Returns whether the query has ended, so that the results of its remaining work are discarded.
+    fn is_abandoned(&self) -> bool {
+        false
+    }
 }
 
 /// The payload with which a rejected query unwinds.
@@ -74,6 +81,21 @@ pub fn try_charge(bytes: usize) -> bool {
     let upcoming_bytes = (bytes as u64).min(MAX_CHARGE_BYTES) as i64;
     let change = UNREPORTED_BYTES.get().wrapping_add(upcoming_bytes);
     change.unsigned_abs() < REPORT_THRESHOLD_BYTES || report(upcoming_bytes)
+}
+
+/// Returns whether this thread works for a query that has ended, such as by a timeout.
+#[inline]
+#[must_use]
+pub fn is_abandoned() -> bool {
+    ACCOUNT.with_borrow(|account| account.as_ref().is_some_and(|account| account.is_abandoned()))
+}
+
+/// Unwinds with [`ChargeRejection`] if the query [has ended](is_abandoned).
+#[inline]
+pub fn stop_if_abandoned() {
+    if is_abandoned() {
+        unwind();
+    }
 }
 
 #[cold]

@@ -71,7 +71,8 @@ pub use member_kind::{LOCAL_ONLY_WARNING, MemberKind};
 pub use query_length::QueryLengthLimit;
 pub use regexp::expand::expand_template;
 pub use regexp::{
-    AnchoredPattern, MatcherError, compile_anchored, compile_search, escape_regexp, with_regex_budget,
+    AnchoredPattern, MatcherError, compile_anchored, compile_search, escape_regexp, search_checkpoint,
+    should_search, with_regex_budget,
 };
 pub use resource::{
     RECORDED_METRICS, RULE_RESULTS, RULE_RESULTS_PATTERN, SERVICE_GRAPH_PREFIX, SPAN_METRICS_PREFIX, Signal,

@@ -7,6 +7,7 @@
 
 mod anchored;
 mod budget;
+mod cancellation;
 mod class;
 mod escape;
 pub(crate) mod expand;
@@ -21,6 +22,7 @@ use regex_automata::util::syntax;
 
 pub use anchored::AnchoredPattern;
 pub use budget::with_regex_budget;
+pub use cancellation::{search_checkpoint, should_search};
 
 /// Maximum size of one compiled expression. Larger expressions are rejected.
 const SIZE_LIMIT_BYTES: usize = 4 << 20;

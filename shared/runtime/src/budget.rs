@@ -15,7 +15,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 
 use crate::metrics::Metrics;
-pub use query_memory::{MeteredFuture, QueryMemory, QueryMemoryError};
+pub use query_memory::{MeteredFuture, QueryGuard, QueryMemory, QueryMemoryError};
 
 #[derive(Debug)]
 struct BudgetState {

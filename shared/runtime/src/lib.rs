@@ -27,7 +27,8 @@ pub use aligned_timer::{next_aligned_instant, sleep_aligned};
 pub use async_recursion::async_recursion as boxed_future;
 pub use backoff::Backoff;
 pub use budget::{
-    MemoryBudget, MemoryReservation, MeteredFuture, QueryMemory, QueryMemoryError, machine_memory_bytes,
+    MemoryBudget, MemoryReservation, MeteredFuture, QueryGuard, QueryMemory, QueryMemoryError,
+    machine_memory_bytes,
 };
 pub use clock::{
     ClockJumpDetector, MAX_CLOCK_OFFSET_MS, monotonic_ms, now_ms, set_reference_clock, since_epoch,

@@ -41,10 +41,22 @@ pub fn with_memory_budget(
 /// Charges `bytes` that the query is about to allocate. Fails instead of unwinding, which would poison the futures
 /// that the partitions of a join share. The query's entry point replaces the error with one that has the sizes.
 pub(crate) fn charge(bytes: f64) -> Result<()> {
+    check_abandoned()?;
     if allocation::try_charge(bytes as usize) {
         return Ok(());
     }
     Err(DataFusionError::ResourcesExhausted("the query memory budget is exhausted".to_owned()))
+}
+
+/// Stops a long computation, which would not notice that its task was aborted.
+///
+/// # Errors
+/// Fails if the query has ended, such as by a timeout.
+pub fn check_abandoned() -> Result<()> {
+    match allocation::is_abandoned() {
+        true => Err(DataFusionError::Execution("the query was cancelled".to_owned())),
+        false => Ok(()),
+    }
 }
 
 /// Charges the allocations of each task that DataFusion spawns in this process to the query that spawns it.

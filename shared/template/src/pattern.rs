@@ -2,15 +2,26 @@
 
 use regex_automata::meta::Regex;
 use regex_automata::util::captures::Captures;
+use tricord_model::{allocation, search_checkpoint};
 
-use crate::budget::TextBuilder;
+use crate::budget::{TextBuilder, WorkBudget};
 use crate::text::to_str_lossy;
+
+/// The number of bytes of text that [`charge_rescans`] counts as one byte of work.
+const RESCANNED_BYTES_PER_COST: usize = 64;
 
 /// A string constant that was compiled when the template was parsed.
 #[derive(Debug)]
 pub struct CompiledPattern {
     pub(crate) source: Box<[u8]>,
     pub(crate) regex: Regex,
+}
+
+/// Charges for finding all matches in a template that has no timeout. The search for each match may read all the
+/// remaining text, as with `a*b|a`.
+pub fn charge_rescans(budget: &WorkBudget, regex: &Regex, text: &[u8]) -> Result<(), String> {
+    let mut remaining = regex.find_iter(text).map(|found| text.len() - found.end());
+    remaining.try_for_each(|bytes| budget.spend(bytes / RESCANNED_BYTES_PER_COST))
 }
 
 /// Returns `text` with every match replaced, built in `out`. If `expand_groups` is set, `replacement` may
@@ -38,10 +49,13 @@ pub fn replace_matches(
     replacement: &[u8],
     expand_groups: bool,
 ) -> Result<Vec<u8>, String> {
+    search_checkpoint(regex, haystack);
+
     let mut copied = 0;
     if expand_groups && replacement.contains(&b'$') {
         let replacement = to_str_lossy(replacement);
         for captures in regex.captures_iter(haystack) {
+            allocation::stop_if_abandoned();
             let Some(matched) = captures.get_match() else { continue };
             out.push(&text[copied..matched.start()])?;
             expand_replacement(&mut out, &replacement, text, &captures)?;
@@ -49,6 +63,7 @@ pub fn replace_matches(
         }
     } else {
         for matched in regex.find_iter(haystack) {
+            allocation::stop_if_abandoned();
             out.push(&text[copied..matched.start()])?;
             out.push(replacement)?;
             copied = matched.end();

@@ -5,11 +5,10 @@
 //! can compare billions of pairs of rows between two reads.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 
 use datafusion::arrow::datatypes::{DataType, Field};
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
-use datafusion::common::{ScalarValue, exec_err, resources_err};
+use datafusion::common::{ScalarValue, resources_err};
 use datafusion::error::Result;
 use datafusion::logical_expr::{ColumnarValue, Operator, Volatility, create_udf};
 use datafusion::physical_expr::expressions::{BinaryExpr, Column};
@@ -23,6 +22,7 @@ use datafusion::physical_plan::joins::{
     CrossJoinExec, HashJoinExec, NestedLoopJoinExec, NestedLoopJoinExecBuilder,
 };
 use datafusion::physical_plan::scalar_subquery::ScalarSubqueryExec;
+use tricord_sql::memory::check_abandoned;
 use tricord_sql::memory_guard::with_memory_guards;
 
 use super::data_node::DataNodeExec;
@@ -30,36 +30,16 @@ use super::data_node::DataNodeExec;
 /// Like a constant, the value of a subquery may be copied into each row of a batch.
 const MAX_SUBQUERY_BYTES: usize = 32 << 10;
 
-/// Sets a flag when it is dropped.
-#[derive(Default)]
-pub(crate) struct CancelOnDrop(Arc<AtomicBool>);
-
-impl CancelOnDrop {
-    pub(crate) fn flag(&self) -> Arc<AtomicBool> {
-        Arc::clone(&self.0)
-    }
-}
-
-impl Drop for CancelOnDrop {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
-}
-
-/// Makes the joins in the proxy yield while they return rows, and check `is_cancelled` while they reject rows.
-pub(super) fn add_guards(
-    plan: Arc<dyn ExecutionPlan>,
-    is_cancelled: &Arc<AtomicBool>,
-) -> Result<Arc<dyn ExecutionPlan>> {
+/// Makes the joins in the proxy yield while they return rows, and check for cancellation while they reject rows.
+pub(super) fn add_guards(plan: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionPlan>> {
     if plan.is::<DataNodeExec>() {
         return Ok(plan);
     }
-    let plan = plan.map_children(|child| add_guards(child, is_cancelled).map(Transformed::yes)).data()?;
-    let checked = |filter: Option<&JoinFilter>| filter.map(|filter| with_check(filter, is_cancelled));
+    let plan = plan.map_children(|child| add_guards(child).map(Transformed::yes)).data()?;
     let join = if let Some(join) = plan.downcast_ref::<HashJoinExec>() {
-        join.builder().with_filter(checked(join.filter())).build_exec()?
+        join.builder().with_filter(join.filter().map(with_check)).build_exec()?
     } else if let Some(join) = plan.downcast_ref::<NestedLoopJoinExec>() {
-        Arc::new(NestedLoopJoinExecBuilder::from(join).with_filter(checked(join.filter())).build()?)
+        Arc::new(NestedLoopJoinExecBuilder::from(join).with_filter(join.filter().map(with_check)).build()?)
     } else if plan.is::<CrossJoinExec>() {
         plan
     } else if plan.is::<ScalarSubqueryExec>() {
@@ -79,12 +59,8 @@ pub(super) fn add_guards(
 }
 
 /// Returns a filter that fails after cancellation.
-fn with_check(filter: &JoinFilter, is_cancelled: &Arc<AtomicBool>) -> JoinFilter {
-    let is_cancelled = Arc::clone(is_cancelled);
-    let check = guard_expr(Vec::new(), move |_| match is_cancelled.load(Ordering::Relaxed) {
-        true => exec_err!("the query was cancelled"),
-        false => Ok(()),
-    });
+fn with_check(filter: &JoinFilter) -> JoinFilter {
+    let check = guard_expr(Vec::new(), |_| check_abandoned());
     let expr = BinaryExpr::new(check, Operator::And, Arc::clone(filter.expression()));
     JoinFilter::new(Arc::new(expr), filter.column_indices().to_vec(), Arc::clone(filter.schema()))
 }

@@ -99,6 +99,7 @@ fn eval_label_replace(
         allocation::checkpoint();
         let source = current.labels.iter().find(|(name, _)| *name == replace.src);
         let text = source.map_or("", |(_, value)| value.as_str());
+        tricord_model::search_checkpoint(&regex, text);
         regex.captures(text, &mut captures);
         if captures.is_match() {
             let value = expand_template(&replace.replacement, &regex, &captures, text);

@@ -86,7 +86,10 @@ impl CompiledLineFilter {
     pub fn matches(&self, line: &str) -> bool {
         let found = self.substrings.as_ref().is_some_and(|finder| finder.occurs_in(line))
             || self.matchers.iter().any(|matcher| match matcher {
-                LineMatcher::Regex(regex) => regex.is_match(line),
+                LineMatcher::Regex(regex) => {
+                    tricord_model::search_checkpoint(regex, line);
+                    regex.is_match(line)
+                }
                 LineMatcher::Pattern(pattern) => pattern.matches(line),
                 LineMatcher::Ip(ip_range) => ip_range.occurs_in(line),
             });

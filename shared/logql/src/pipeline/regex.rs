@@ -75,6 +75,7 @@ impl RegexpParser {
     /// Extracts the named groups as labels. A group that does not participate in the match yields an empty
     /// value.
     pub(super) fn parse(&mut self, line: &str, sink: &mut LabelSink<'_>) {
+        tricord_model::search_checkpoint(&self.regex, line);
         self.regex.captures(line, &mut self.captures);
         if !self.captures.is_match() {
             return;

@@ -1,5 +1,6 @@
 //! Loki's regular expression functions.
 
+use tricord_model::{allocation, search_checkpoint};
 use tricord_template::dialect::{FunctionArgs, FunctionResult, ParameterType};
 use tricord_template::pattern::replace_all;
 use tricord_template::value::Value;
@@ -13,7 +14,8 @@ pub(super) static FUNCTIONS: &[Function] = &[
     Function::new("regexReplaceAllLiteral", REPLACE_ARGS, |env, args| replace(env, &args, false)),
     Function::new("count", &[ParameterType::Regex, ParameterType::Text], |env, args| {
         let regex = env.regex(args.get(0))?;
-        let count = regex.find_iter(args.text(1)).count();
+        search_checkpoint(&regex, args.text(1));
+        let count = regex.find_iter(args.text(1)).inspect(|_| allocation::stop_if_abandoned()).count();
         Ok(Value::from_usize(count))
     }),
 ];

@@ -9,7 +9,7 @@ use foldhash::HashSet;
 use regex_automata::meta::Regex;
 
 use super::escape::parse_escape;
-use super::{METACHARACTERS, MatcherError, budget, compile_anchored};
+use super::{METACHARACTERS, MatcherError, budget, compile_anchored, search_checkpoint};
 
 /// Estimated memory per literal in a set, excluding its text.
 const LITERAL_OVERHEAD_BYTES: usize = 64;
@@ -45,7 +45,13 @@ impl AnchoredPattern {
     pub fn is_match(&self, value: &str) -> bool {
         match &*self.0 {
             MatchStrategy::Literals(literals) => literals.contains(value),
-            MatchStrategy::Regex(prefix, regex) => value.starts_with(&**prefix) && regex.is_match(value),
+            MatchStrategy::Regex(prefix, regex) => {
+                if !value.starts_with(&**prefix) {
+                    return false;
+                }
+                search_checkpoint(regex, value);
+                regex.is_match(value)
+            }
         }
     }
 }

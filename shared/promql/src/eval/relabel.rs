@@ -34,6 +34,7 @@ impl Evaluator<'_> {
         let mut captures = regex.create_captures();
         for column in &mut columns {
             let text = column.labels.get(source).unwrap_or("");
+            tricord_model::search_checkpoint(&regex, text);
             regex.captures(text, &mut captures);
             if captures.is_match() {
                 let value = expand_template(template, &regex, &captures, text);

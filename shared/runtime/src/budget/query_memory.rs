@@ -75,6 +75,19 @@ pub struct QueryMemory {
     is_listed: AtomicBool,
     error: OnceLock<QueryMemoryError>,
     cancellation: Notify,
+    /// Whether a [`QueryGuard`] was created.
+    has_owner: AtomicBool,
+    is_abandoned: AtomicBool,
+}
+
+/// Marks a query as [abandoned](allocation::is_abandoned) when it is dropped.
+#[derive(Debug)]
+pub struct QueryGuard(Arc<QueryMemory>);
+
+impl Drop for QueryGuard {
+    fn drop(&mut self) {
+        self.0.is_abandoned.store(true, Ordering::Relaxed);
+    }
 }
 
 impl MemoryBudget {
@@ -90,6 +103,8 @@ impl MemoryBudget {
                 is_listed: AtomicBool::new(false),
                 error: OnceLock::new(),
                 cancellation: Notify::new(),
+                has_owner: AtomicBool::new(false),
+                is_abandoned: AtomicBool::new(false),
             })
         })
     }
@@ -102,7 +117,14 @@ impl MemoryBudget {
 }
 
 impl QueryMemory {
-    /// Runs `work` as part of this query, including the work that it submits to blocking pools.
+    /// Returns the guard that ends the query, or `None` if an earlier caller has it.
+    #[must_use]
+    pub fn claim(self: &Arc<Self>) -> Option<QueryGuard> {
+        (!self.has_owner.swap(true, Ordering::Relaxed)).then(|| QueryGuard(Arc::clone(self)))
+    }
+
+    /// Runs `work` as part of this query, including the work that it submits to blocking pools. Unless the query
+    /// has been [claimed](Self::claim), it ends with `work`.
     ///
     /// # Errors
     /// Drops `work` and fails as soon as the query is cancelled.
@@ -113,8 +135,10 @@ impl QueryMemory {
         // An async function would also store the unboxed future.
         let account: Arc<dyn MemoryAccount> = self.clone();
         let work = MeteredFuture { account: Some(account), work: Some(Box::pin(work)) };
+        let guard = self.claim();
 
         async move {
+            let _guard = guard;
             let cancelled = pin!(self.cancelled());
             let outcome = match select(AssertUnwindSafe(work).catch_unwind(), cancelled).await {
                 Either::Left((outcome, _)) => outcome,
@@ -206,6 +230,10 @@ impl MemoryAccount for QueryMemory {
         }
         !self.is_cancelled()
     }
+
+    fn is_abandoned(&self) -> bool {
+        self.is_abandoned.load(Ordering::Relaxed)
+    }
 }
 
 /// A future that is polled and dropped with the memory account of a query.
@@ -279,6 +307,19 @@ mod tests {
         budget.query().run(blocking(|| (0..10).for_each(|_| allocate_mib(1)))).await.unwrap();
         assert!(largest.await.unwrap_err().retry_after().is_some());
         assert!(medium.now_or_never().is_none());
+    }
+
+    #[tokio::test]
+    async fn query_is_abandoned_when_its_outermost_run_ends() {
+        let budget = MemoryBudget::new(100 << 20);
+        let query = budget.query();
+        let nested = async {
+            budget.query().run(async {}).await.unwrap();
+            blocking(allocation::is_abandoned).await
+        };
+
+        assert!(!Arc::clone(&query).run(nested).await.unwrap());
+        assert!(allocation::with_account(Some(query), allocation::is_abandoned));
     }
 
     #[tokio::test]

@@ -14,7 +14,7 @@ use datafusion::logical_expr::{
 };
 
 use super::cost::{Argument, ArgumentRow, Cost, SIZE_CHECK, function_cost, logical_size};
-use crate::memory::charge;
+use crate::memory::{charge, check_abandoned};
 use crate::result_size::{
     MAX_BATCH_BYTES, MAX_CONSTANT_BYTES, MAX_VALUE_BYTES, check_batch_size, check_value_size, limit_error,
 };
@@ -86,6 +86,8 @@ impl CappedFunction {
 
 impl ScalarUDFImpl for CappedFunction {
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        check_abandoned()?;
+
         let arguments = args.args.iter().map(Argument::new).collect::<Result<Vec<_>>>()?;
         let is_constant = args.args.iter().all(|arg| matches!(arg, ColumnarValue::Scalar(_)));
         let row_count = if is_constant { 1 } else { args.number_rows };

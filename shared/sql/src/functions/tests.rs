@@ -1,9 +1,13 @@
 //! Runs SQL in a session that has only the allowed functions.
 
+use std::sync::atomic::{AtomicU32, Ordering};
+
 use datafusion::arrow::util::display::array_value_to_string;
 use datafusion::common::{DataFusionError, Result};
 use datafusion::execution::SessionStateBuilder;
 use datafusion::prelude::{SessionConfig, SessionContext};
+use tricord_model::allocation::{self, MemoryAccount};
+use tricord_runtime::MeteredFuture;
 
 use super::*;
 
@@ -116,6 +120,32 @@ async fn percentiles_are_within_one_percent() {
         .await;
     check_error("SELECT approx_percentile(value, 2) FROM range(3)", "constant from 0 to 1").await;
     check_error("SELECT approx_percentile(value, value) FROM range(3)", "constant from 0 to 1").await;
+}
+
+/// A query that ends after 100 checks.
+#[derive(Default)]
+struct EndingQuery(AtomicU32);
+
+impl MemoryAccount for EndingQuery {
+    fn add(&self, _: i64) -> bool {
+        true
+    }
+
+    fn is_abandoned(&self) -> bool {
+        self.0.fetch_add(1, Ordering::Relaxed) >= 100
+    }
+}
+
+#[tokio::test]
+async fn functions_stop_within_a_value_and_between_rows_when_the_query_ends() {
+    for sql in [
+        "SELECT regexp_count(repeat('a', 1000 + value), 'a*b|a') FROM range(1)",
+        "SELECT md5(value::text) FROM range(1000)",
+    ] {
+        let account = Arc::new(EndingQuery::default());
+        allocation::with_account(Some(account), || MeteredFuture::new(check_error(sql, "was cancelled")))
+            .await;
+    }
 }
 
 #[tokio::test]

@@ -17,7 +17,7 @@ use super::overload::{CallContext, Overload};
 use super::types::SqlType;
 use super::value::{Input, InputColumn, Output, output_array};
 use super::zone::{fixed_zone, own_zone, parse_offset, parse_zone, session_zone};
-use crate::memory::charge;
+use crate::memory::{charge, check_abandoned};
 use crate::result_size::ResultSize;
 
 /// The memory that a JSON function needs for each element of an argument. It is charged only for long arguments.
@@ -112,6 +112,8 @@ impl OverloadedFunction {
                 Err(_) if self.ignores_errors => Output::Null,
                 output => output?,
             };
+            // A kernel may return an incomplete result if the query has ended.
+            check_abandoned()?;
             size.add_value(output.variable_size())?;
             outputs.push(output);
         }

@@ -1,4 +1,5 @@
-//! Regular expressions and the other pattern languages. Matching takes linear time.
+//! Regular expressions and the other pattern languages. A search takes linear time, but finding all matches can take
+//! quadratic time. If the query ends, searches find nothing, and the caller fails.
 
 mod translate;
 
@@ -13,10 +14,11 @@ use datafusion::common::{Result, exec_datafusion_err, exec_err};
 use datafusion::logical_expr::ColumnarValue;
 use regex_automata::meta::Regex;
 use regex_automata::{Anchored, Input as Search, MatchKind};
+use tricord_model::{allocation, should_search};
 
 use super::array::bounded_list;
 use super::{CallContext, Output, Overload};
-use crate::memory::charge;
+use crate::memory::{charge, check_abandoned};
 use crate::result_size::check_value_size;
 use translate::{like_pattern, similar_pattern, translate};
 
@@ -37,10 +39,10 @@ pub(super) const FUNCTIONS: &[Overload] = crate::overloads! {
     "like_escape"(pattern: Text, escape: Text) -> Text = like_pattern(pattern, escape)?;
     "similar_to_escape"(pattern: Text, escape: Text) -> Text = similar_pattern(pattern, escape)?;
 
-    "regexp_like"[c](text: Text, pattern: Text) -> Bool = compile(c, pattern, "")?.first.is_match(text),
+    "regexp_like"[c](text: Text, pattern: Text) -> Bool = compile(c, pattern, "")?.is_match(text),
         batch = match_constant;
     "regexp_like"[c](text: Text, pattern: Text, flags: Text) -> Bool
-        = compile(c, pattern, flags)?.first.is_match(text), batch = match_constant;
+        = compile(c, pattern, flags)?.is_match(text), batch = match_constant;
     "substring_from"[c](text: Text, pattern: Text) -> Text = compile(c, pattern, "")?.substring(text);
     "substring_from"(text: Text, start: Int8) -> Text
         = byte_offset(text, start.max(1))?.and_then(|offset| text.get(offset..)).unwrap_or_default();
@@ -164,7 +166,8 @@ fn match_constant(arguments: &[ColumnarValue], context: &CallContext<'_>) -> Res
     let Some(texts) = texts.as_string_view_opt() else { return Ok(None) };
 
     let pattern = compile(context, pattern, flags)?;
-    let matches = BooleanArray::from_unary(texts, |text| pattern.first.is_match(text));
+    let matches = BooleanArray::from_unary(texts, |text| pattern.is_match(text));
+    check_abandoned()?;
     Ok(Some(ColumnarValue::Array(Arc::new(matches))))
 }
 
@@ -180,10 +183,17 @@ fn index_from_one(number: i64) -> Result<usize> {
 }
 
 impl Pattern {
+    fn is_match(&self, text: &str) -> bool {
+        should_search(&self.first, text.as_bytes()) && self.first.is_match(text)
+    }
+
     /// Returns the matches from the byte offset `position` on. An empty match may directly follow another match.
     fn matches(&self, text: &str, mut position: Option<usize>) -> impl Iterator<Item = Range<usize>> {
+        position = position.filter(|_| should_search(&self.first, text.as_bytes()));
+
         std::iter::from_fn(move || {
-            let mut found = self.first.find(Search::new(text).range(position?..))?;
+            let start = position.filter(|_| !allocation::is_abandoned())?;
+            let mut found = self.first.find(Search::new(text).range(start..))?;
             if let Some(longest) = &self.longest {
                 found = longest.find(Search::new(text).range(found.start()..).anchored(Anchored::Yes))?;
             }

@@ -109,6 +109,7 @@ fn expensive_templates_fail() {
         r#"{{ $x := "x" }}{{ range 100 }}{{ $x = print $x $x }}{{ end }}"#,
         r#"{{ $x := printf "%1000000d" 1 }}{{ range 100000 }}{{ $y := print $x }}{{ end }}"#,
         r#"{{ $x := printf "%100000d" 1 }}{{ reReplaceAll " " $x $x }}"#,
+        r#"{{ reReplaceAll " " "" (printf "%200000d" 1) }}"#,
         r#"{{ range 100000 }}{{ $x := match (printf "a{%d}" .) "a" }}{{ end }}"#,
         r#"{{ range 1000000 }}0123456789{{ end }}"#,
         r#"{{ range 100000 }}{{ $x := query "none" }}{{ end }}"#,
