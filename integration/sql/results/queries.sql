@@ -109,3 +109,9 @@ SELECT k, sum(x) AS x, repeat('#', sum(x) / 2) FROM (VALUES (1, 3::bigint), (2, 
 -- tricord rows: [[2, 5, "##"], [1, 3, "#"]]
 SELECT generate_series(1), extract(hour FROM t), t::date::text, to_char(date_trunc('day', t), '%F %R') FROM (SELECT from_unixtime(72000, 'Asia/Tokyo') AS t) v
 -- tricord rows: [[[0, 1], 5, "1970-01-02", "1970-01-02 00:00"]]
+SELECT x FROM (VALUES (1), (2), (3)) t(x) GROUP BY x HAVING avg(x) >= ALL (SELECT avg(x) FROM (VALUES (1), (3)) t(x) GROUP BY x)
+-- rows: [[3]]
+SELECT x, avg(x) IN (SELECT avg(x) FROM (VALUES (1), (3)) t(x)) FROM (VALUES (1), (2)) t(x) GROUP BY x ORDER BY x
+-- rows: [[1, false], [2, true]]
+SELECT string_agg(s, ',' ORDER BY n), string_agg(s, ',' ORDER BY s), string_agg(DISTINCT s, ',' ORDER BY s DESC) FROM (VALUES (1, 'b'), (2, 'a'), (3, 'c')) t(n, s)
+-- rows: [["b,a,c", "a,b,c", "c,b,a"]]

@@ -16,6 +16,7 @@ mod cost;
 mod json;
 mod planner;
 mod series;
+mod string_agg;
 #[cfg(test)]
 mod tests;
 
@@ -108,6 +109,8 @@ pub fn aggregate_functions() -> Vec<Arc<AggregateUDF>> {
             is_listed(AGGREGATE_FUNCTIONS, function.name())
                 || ORDER_DEPENDENT_AGGREGATES.contains(&function.name())
         });
+        functions.retain(|function| function.name() != "string_agg");
+        functions.push(Arc::new(AggregateUDF::new_from_impl(string_agg::SortingStringAgg::default())));
         functions.extend(aggregate::exact_aggregates());
         functions.push(sum_row_counts());
         functions

@@ -126,6 +126,9 @@ fn rewrite_subquery(
         subquery.subquery = Arc::new(without_limit(&subquery.subquery).clone());
         subquery.outer_ref_columns = subquery.subquery.all_out_ref_exprs();
     }
+    if !is_scalar && !is_exists {
+        rename_shared_column(subquery, input)?;
+    }
     let mut plan = (*subquery.subquery).clone();
     let outer = outer_columns(&plan)?;
     if is_scalar && outer.is_empty() {
@@ -151,6 +154,19 @@ fn rewrite_subquery(
         expr = ident(add_columns(input, "subquery", vec![expr])?.concat());
     }
     Ok(Transformed::yes(expr))
+}
+
+/// Renames the computed column of an `IN`, `ANY` or `ALL` subquery if `input` has a column of the same name, such as
+/// the same aggregate. DataFusion could not tell them apart in the join.
+fn rename_shared_column(subquery: &mut Subquery, input: &LogicalPlan) -> Result<()> {
+    if let [column] = subquery.subquery.schema().columns().as_slice()
+        && column.relation.is_none()
+        && input.schema().has_column_with_unqualified_name(&column.name)
+    {
+        let value = Expr::Column(column.clone()).alias(internal_name("value"));
+        subquery.subquery = Arc::new(project((*subquery.subquery).clone(), Vec::new(), vec![value])?);
+    }
+    Ok(())
 }
 
 /// Removes the operators that do not change whether a subquery has rows.
