@@ -15,7 +15,7 @@ use tricord_wire::proto::metadata as pb;
 use crate::cli::TimeoutArguments;
 use crate::config::file;
 
-/// Pairs of a Mimir limit name and the equivalent Tricord name.
+/// Pairs of a Mimir limit name and the equivalent Tricord name. The other limits keep their Tricord names.
 const MIMIR_LIMIT_NAMES: [(&str, &str); 6] = [
     ("ingestion_rate", "rate"),
     ("ingestion_burst_size", "burst"),
@@ -47,11 +47,18 @@ struct OverridesFile {
     overrides: BTreeMap<String, BTreeMap<String, Value>>,
 }
 
+/// Returns the key of a limit in an overrides file.
+fn name_in_file(limit: &str) -> &str {
+    let pair = MIMIR_LIMIT_NAMES.iter().find(|(_, tricord_name)| *tricord_name == limit);
+    pair.map_or(limit, |(mimir_name, _)| *mimir_name)
+}
+
 /// Converts a tenant's Mimir limits. Also returns the names of the limits that Tricord does not support.
 fn from_mimir_limits(mimir_limits: &BTreeMap<String, Value>) -> Result<(LimitOverrides, Vec<String>)> {
     let (mut known, mut unknown) = (serde_json::Map::new(), Vec::new());
     for (name, value) in mimir_limits {
-        let Some((_, tricord_name)) = MIMIR_LIMIT_NAMES.iter().find(|(mimir_name, _)| mimir_name == name)
+        let Some(tricord_name) =
+            LimitOverrides::NAMES.iter().find(|limit| name_in_file(limit) == name.as_str())
         else {
             unknown.push(name.clone());
             continue;
@@ -65,13 +72,8 @@ fn from_mimir_limits(mimir_limits: &BTreeMap<String, Value>) -> Result<(LimitOve
 }
 
 fn to_mimir_limits(limits: &LimitOverrides) -> BTreeMap<String, Value> {
-    let values = limits.values();
-    let entries = LimitOverrides::NAMES.iter().zip(values);
-    let to_mimir_entry = |(name, value): (&&str, Option<u64>)| {
-        let (mimir_name, _) = MIMIR_LIMIT_NAMES.iter().find(|(_, tricord_name)| tricord_name == name)?;
-        Some(((*mimir_name).to_owned(), value?.into()))
-    };
-    entries.filter_map(to_mimir_entry).collect()
+    let entries = LimitOverrides::NAMES.iter().zip(limits.values());
+    entries.filter_map(|(name, value)| Some((name_in_file(name).to_owned(), Value::from(value?)))).collect()
 }
 
 /// Sets the limits from an overrides file. Limits that the file does not mention are unchanged.
@@ -106,7 +108,7 @@ pub(super) async fn import(cluster: &ClusterHandle, arguments: &ImportArguments)
     table::print(&format!("imported limits for {} from {path}\n", table::format_count(imported, "tenant")))
 }
 
-/// Prints the limits that have a Mimir equivalent.
+/// Prints the limits of all tenants.
 pub(super) async fn export(cluster: &ClusterHandle, arguments: &ExportArguments) -> Result<()> {
     let limits = cluster.status(arguments.timeout_arguments.timeout).await?.map.unwrap_or_default().limits;
     let convert_entry = |entry: pb::TenantLimits| {
@@ -141,6 +143,11 @@ mod tests {
             (&expected, &["ruler_max_rules_per_rule_group".to_owned()][..])
         );
         assert_eq!(from_mimir_limits(&to_mimir_limits(&limits)).unwrap(), (limits, vec![]));
+
+        let all = LimitOverrides::NAMES.iter().map(|name| ((*name).to_owned(), serde_json::Value::from(7)));
+        let all: LimitOverrides = serde_json::from_value(serde_json::Value::Object(all.collect())).unwrap();
+        assert_eq!(from_mimir_limits(&to_mimir_limits(&all)).unwrap(), (all, vec![]));
+
         let invalid = BTreeMap::from([("ingestion_rate".to_owned(), Value::from("many"))]);
         assert!(from_mimir_limits(&invalid).unwrap_err().to_string().contains("ingestion_rate"));
     }
