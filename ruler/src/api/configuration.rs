@@ -16,7 +16,7 @@ use serde::Serialize;
 use serde_json::json;
 use tricord_api::{BindEndpoint, routes};
 use tricord_metadata_client::Precondition;
-use tricord_model::Tenant;
+use tricord_model::{HumanDuration, Tenant};
 use tricord_rules::{QueryLanguage, ReadOptions, RuleFile, RuleGroup, ScheduledRule};
 
 use crate::context::RulerContext;
@@ -36,6 +36,9 @@ enum ApiFlavor {
 /// Grafana matches this text to detect that rule groups are editable, so no other response may contain it.
 const GROUP_NOT_FOUND: &str = "group does not exist";
 const NO_GROUPS_FOUND: &str = "no rule groups found";
+/// Starts the expression of a [`PlaceholderRule`]. No query language accepts it, so Grafana cannot save the rule as a
+/// recording rule.
+const PLACEHOLDER_NOTICE: &str = "-- Grafana cannot edit SQL rules and roll-ups.";
 /// Maximum size of a request body. This is twice the metadata service's limit for a stored group.
 const MAX_BODY_BYTES: usize = 512 << 10;
 
@@ -126,31 +129,77 @@ fn yaml_response(value: &impl Serialize) -> Result<Response, PlainTextError> {
     Ok(([(header::CONTENT_TYPE, "application/yaml")], text).into_response())
 }
 
-/// Returns a tenant's groups by namespace, optionally restricted to one namespace. Groups of SQL rules and
-/// roll-ups are omitted unless `query` contains `sql=true` or `rollups=true`, because Grafana rejects a
-/// listing with unknown fields.
+/// A group as a client can decode it.
+#[derive(Serialize)]
+#[serde(untagged)]
+enum ListedGroup {
+    Complete(RuleGroup),
+    /// SQL rules and roll-ups in the form of recording rules.
+    Placeholder {
+        name: String,
+        #[serde(skip_serializing_if = "Option::is_none")]
+        interval: Option<HumanDuration>,
+        rules: Vec<PlaceholderRule>,
+    },
+}
+
+#[derive(Serialize)]
+struct PlaceholderRule {
+    record: String,
+    expr: String,
+    labels: BTreeMap<String, String>,
+}
+
+impl ListedGroup {
+    /// Grafana rejects unknown fields, and shows a group that only `/api/v1/rules` lists as being deleted.
+    fn new(group: &RuleGroup, headers: &HeaderMap) -> Self {
+        if group.scheduled_rules.is_empty() || !is_grafana(headers) {
+            return Self::Complete(group.for_api_clients());
+        }
+
+        let rules = group.scheduled_rules.iter().map(|rule| PlaceholderRule {
+            record: rule.name.clone(),
+            expr: format!("{PLACEHOLDER_NOTICE}\n{}", rule.query),
+            labels: rule.labels.clone(),
+        });
+        Self::Placeholder {
+            name: group.name.clone(),
+            interval: group.interval_ms.map(|ms| HumanDuration::from_millis(ms.unsigned_abs())),
+            rules: rules.collect(),
+        }
+    }
+}
+
+fn is_grafana(headers: &HeaderMap) -> bool {
+    headers.get(header::USER_AGENT).is_some_and(|agent| agent.as_bytes().starts_with(b"Grafana/"))
+}
+
+/// Returns a tenant's groups by namespace, optionally restricted to one namespace. Except for Grafana, groups of
+/// SQL rules and roll-ups are omitted unless `query` contains `sql=true` or `rollups=true`, because the `sync`
+/// commands of Mimir's and Loki's tools would delete them.
 fn groups_by_namespace(
     set: &GroupSet,
-    tenant: &Tenant,
+    headers: &HeaderMap,
     namespace_filter: Option<&str>,
     query: Option<&str>,
-) -> BTreeMap<String, Vec<RuleGroup>> {
-    let mut groups: BTreeMap<String, Vec<RuleGroup>> = BTreeMap::new();
+) -> Result<BTreeMap<String, Vec<ListedGroup>>, PlainTextError> {
+    let tenant = request_tenant(headers)?;
+    let mut groups: BTreeMap<String, Vec<ListedGroup>> = BTreeMap::new();
     let is_wanted = |key: &GroupKey| {
-        key.tenant == *tenant && namespace_filter.is_none_or(|namespace| key.namespace == namespace)
+        key.tenant == tenant && namespace_filter.is_none_or(|namespace| key.namespace == namespace)
     };
     let is_requested = |rule: &ScheduledRule| {
         let parameter = if rule.rollup().is_some() { "rollups=true" } else { "sql=true" };
-        query.is_some_and(|query| query.split('&').any(|pair| pair == parameter))
+        is_grafana(headers) || query.is_some_and(|query| query.split('&').any(|pair| pair == parameter))
     };
 
     let listed = set.groups.iter().filter(|(_, group)| {
         group.scheduled_rules.is_empty() || group.scheduled_rules.iter().any(is_requested)
     });
     for (key, group) in listed.filter(|(key, _)| is_wanted(key)) {
-        groups.entry(key.namespace.clone()).or_default().push(group.for_api_clients());
+        groups.entry(key.namespace.clone()).or_default().push(ListedGroup::new(group, headers));
     }
-    groups
+    Ok(groups)
 }
 
 async fn list_groups(
@@ -159,7 +208,7 @@ async fn list_groups(
     headers: HeaderMap,
 ) -> Result<Response, PlainTextError> {
     let set = api.all_groups().await?;
-    let groups = groups_by_namespace(&set, &request_tenant(&headers)?, None, query.as_deref());
+    let groups = groups_by_namespace(&set, &headers, None, query.as_deref())?;
     match groups.is_empty() && api.flavor == ApiFlavor::Loki {
         true => Err(api.not_found(NO_GROUPS_FOUND)),
         false => yaml_response(&groups),
@@ -173,7 +222,7 @@ async fn get_namespace(
     headers: HeaderMap,
 ) -> Result<Response, PlainTextError> {
     let set = api.all_groups().await?;
-    let groups = groups_by_namespace(&set, &request_tenant(&headers)?, Some(&namespace), query.as_deref());
+    let groups = groups_by_namespace(&set, &headers, Some(&namespace), query.as_deref())?;
     if groups.is_empty() { Err(api.not_found(NO_GROUPS_FOUND)) } else { yaml_response(&groups) }
 }
 
@@ -186,7 +235,7 @@ async fn get_group(
     match api.all_groups().await?.groups.get(&key) {
         Some(group) => {
             let etag = [(header::ETAG, group_etag(group).to_string())];
-            Ok((etag, yaml_response(&group.for_api_clients())?).into_response())
+            Ok((etag, yaml_response(&ListedGroup::new(group, &headers))?).into_response())
         }
         None => Err(api.not_found(GROUP_NOT_FOUND)),
     }
@@ -276,4 +325,27 @@ async fn delete_namespace(
         response = Ok(api.set_group(key.clone(), None, &headers).await?);
     }
     response
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn grafana_can_decode_scheduled_groups_but_not_save_them() {
+        let group = RuleGroup::parse("{name: g, interval: 1h, rules: [{table: t, sql: SELECT 1}]}").unwrap();
+        let key = GroupKey { tenant: Tenant::default(), namespace: "n".to_owned(), name: "g".to_owned() };
+        let set = GroupSet { revision: 0, groups: BTreeMap::from([(key, Arc::new(group))]) };
+        let mut headers = HeaderMap::new();
+        assert!(groups_by_namespace(&set, &headers, None, None).unwrap().is_empty());
+
+        headers.insert(header::USER_AGENT, "Grafana/12.4.0".parse().unwrap());
+        let listed = json!(groups_by_namespace(&set, &headers, None, None).unwrap()["n"][0]);
+        let rule = json!({ "record": "t", "expr": format!("{PLACEHOLDER_NOTICE}\nSELECT 1"), "labels": {} });
+        assert_eq!(listed, json!({ "name": "g", "interval": "1h", "rules": [rule] }));
+
+        let saved =
+            json!({ "name": "g", "rules": [{ "record": "t", "expr": format!("{PLACEHOLDER_NOTICE}\nup") }] });
+        assert!(parse_group(&saved.to_string(), ApiFlavor::Mimir).is_err());
+    }
 }
