@@ -23,6 +23,11 @@ const DEFAULT_GROUP: &str = "tricord";
 /// A longer round would delay rebalances and shutdowns.
 const MAX_COMMIT_INTERVAL: Duration = Duration::from_secs(2);
 
+/// The maximum size of a fetch before decompression.
+const MAX_FETCH_BYTES: u64 = 4 << 20;
+/// The highest ratio of gzip, which exceeds those of LZ4 and Snappy.
+const MAX_COMPRESSION_RATIO: u64 = 1032;
+
 /// The properties that differ from librdkafka's defaults. The file can override them.
 const DEFAULT_PROPERTIES: [(&str, &str); 11] = [
     ("client.id", "tricord"),
@@ -35,9 +40,10 @@ const DEFAULT_PROPERTIES: [(&str, &str); 11] = [
     ("socket.keepalive.enable", "true"),
     // New topics and partitions are found at this interval.
     ("topic.metadata.refresh.interval.ms", "10000"),
-    // These bound the prefetched messages. A fetch is limited before decompression.
+    // This bounds the decompressed messages that wait. `limit_fetches` bounds those of the next fetch.
     ("queued.max.messages.kbytes", "16384"),
-    ("fetch.max.bytes", "4194304"),
+    // For a consumer, this is only the minimum of `fetch.max.bytes`. Larger messages are still fetched.
+    ("message.max.bytes", "65536"),
     // The default would stop fetching for a second whenever the queue is full.
     ("fetch.queue.backoff.ms", "10"),
     ("statistics.interval.ms", "2000"),
@@ -146,7 +152,10 @@ impl KafkaConfig {
     /// # Errors
     /// If librdkafka rejects the configuration.
     pub fn validate(&self) -> Result<(), ConfigError> {
-        let mut config = self.client_config();
+        let mut largest = self.clone();
+        largest.limit_fetches(u64::MAX);
+
+        let mut config = largest.client_config();
         config.remove("group.id").set_log_level(RDKafkaLogLevel::Emerg);
 
         match config.create::<BaseConsumer>() {
@@ -166,12 +175,21 @@ impl KafkaConfig {
         &self.topics
     }
 
+    /// Makes a fetch so small that it decompresses to at most `max_bytes`, unless the file sets its size. librdkafka
+    /// decompresses a whole response at once, and has no limit for the result.
+    pub(crate) fn limit_fetches(&mut self, max_bytes: u64) {
+        let bytes =
+            (max_bytes / MAX_COMPRESSION_RATIO).min(MAX_FETCH_BYTES).max(self.number("message.max.bytes"));
+        self.properties.entry("fetch.max.bytes".to_owned()).or_insert_with(|| bytes.to_string());
+    }
+
     /// Returns the size of librdkafka's queue and of one fetch, before decompression.
     pub(crate) fn prefetch_bytes(&self) -> u64 {
-        let number = |name: &str| {
-            self.properties.get(name).and_then(|text| text.parse::<u32>().ok()).map_or(0, u64::from)
-        };
-        number("queued.max.messages.kbytes") * 1024 + number("fetch.max.bytes")
+        self.number("queued.max.messages.kbytes") * 1024 + self.number("fetch.max.bytes")
+    }
+
+    fn number(&self, property: &str) -> u64 {
+        self.properties.get(property).and_then(|text| text.parse::<u32>().ok()).map_or(0, u64::from)
     }
 
     pub(crate) fn client_config(&self) -> ClientConfig {

@@ -27,6 +27,8 @@ use crate::partition::{Batch, Message, PartitionBuffer};
 const POLL_DURATION: Duration = Duration::from_millis(100);
 /// A round stops polling when the messages of all partitions have this size.
 const MAX_ROUND_BYTES: usize = 8 << 20;
+/// Fetched messages may use the memory budget divided by this value.
+const MEMORY_SHARE_DIVISOR: u64 = 4;
 /// The shortest pause after a failure. Each retry fetches its messages again.
 const MIN_RETRY_BACKOFF: Duration = Duration::from_millis(500);
 /// The longest pause after a failure. The lag of a paused partition is not updated.
@@ -66,7 +68,9 @@ pub(crate) struct ConsumerSession {
 
 impl ConsumerSession {
     /// Consumes until it is stopped. Dropping the consumer then revokes its partitions, which commits their offsets.
-    pub(crate) fn run(self) -> KafkaResult<()> {
+    pub(crate) fn run(mut self) -> KafkaResult<()> {
+        self.config.limit_fetches(self.memory.limit() / MEMORY_SHARE_DIVISOR);
+
         let context = GroupContext::new(self.config.topics.clone(), self.metrics.clone());
         let mut client_config = self.config.client_config();
         client_config.set("bootstrap.servers", &self.brokers);
@@ -108,7 +112,7 @@ impl ConsumerSession {
     fn buffer_bytes(&self, context: &GroupContext) -> u64 {
         let buffered: usize =
             context.partitions.lock().values().map(|partition| partition.buffer.memory_bytes()).sum();
-        (self.config.prefetch_bytes() + buffered as u64).min(self.memory.limit() / 4)
+        (self.config.prefetch_bytes() + buffered as u64).min(self.memory.limit() / MEMORY_SHARE_DIVISOR)
     }
 
     fn write_batches(&self, consumer: &GroupConsumer) -> KafkaResult<()> {

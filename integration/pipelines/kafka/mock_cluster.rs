@@ -264,6 +264,7 @@ async fn decodes_event_hubs_records_and_raw_bodies_within_the_memory_limit() -> 
     wait_for_lines(&tricord.client(), r#"{service_name=~".+"} |~ `^(a|b|c|d "1"|"e" 2)$`"#, 5).await?;
 
     let reserved = tricord.client().metric_value("tricord_memory_reserved_bytes").await?;
-    ensure!(reserved >= f64::from(20 << 20), "{reserved}");
+    // The queue has 16 MiB. The size of a fetch depends on the memory limit.
+    ensure!(reserved > f64::from(16 << 20), "{reserved}");
     Ok(())
 }

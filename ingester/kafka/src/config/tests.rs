@@ -79,3 +79,19 @@ fn consumer_protocol_omits_the_classic_defaults() {
 
     assert_eq!(config.client_config().get("session.timeout.ms"), None);
 }
+
+#[test]
+fn fetch_size_follows_the_memory_limit() {
+    for (text, max_bytes, expected) in [
+        ("{}", 1032 * 200_000, "200000"),
+        ("{}", 1 << 20, "65536"),
+        ("{}", 1 << 40, "4194304"),
+        ("properties: {fetch.max.bytes: 100000}", 1 << 40, "100000"),
+    ] {
+        let mut config = parse(text).unwrap();
+        config.limit_fetches(max_bytes);
+
+        config.validate().unwrap();
+        assert_eq!(config.client_config().get("fetch.max.bytes"), Some(expected));
+    }
+}
