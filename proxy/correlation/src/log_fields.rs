@@ -2,12 +2,11 @@
 
 use serde_json::Value;
 use tricord_model::logs::DETECTED_LEVEL;
+use tricord_model::logs::level::ERROR_LEVELS;
 use tricord_trace_analysis::source_links::CodeLocations;
 
 use crate::resource::any_of;
 
-/// The values of `detected_level` that indicate an error. `SEVERE` is the name in `java.util.logging`.
-pub(crate) const ERROR_LEVELS: [&str; 4] = ["error", "critical", "fatal", "SEVERE"];
 /// Fields beyond this number are ignored.
 const MAX_FIELDS: usize = 500;
 /// Fields with a longer name are ignored, which bounds the size of the names of nested JSON fields.

@@ -3,6 +3,7 @@
 
 mod chunk;
 pub mod frame;
+pub mod level;
 mod rows;
 mod writer;
 

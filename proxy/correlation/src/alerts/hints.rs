@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use futures::future::join5;
 use tricord_fragment::trace::TraceSummary;
+use tricord_model::logs::level::ERROR_LEVELS;
 use tricord_model::text::quote;
 use tricord_model::{Labels, TraceId, escape_regexp, protobuf};
 use tricord_promql::value::EvalGrid;
@@ -14,7 +15,6 @@ use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::ResourceIdentity;
 use tricord_proxy_engine::tags::table::TagTable;
 
-use crate::log_fields::ERROR_LEVELS;
 use crate::period::{MINUTE_MS, Period};
 use crate::resource::{ServiceId, ServiceSelectors, any_of};
 use crate::session::CorrelationSession;

@@ -10,11 +10,11 @@ use hex::FromHex;
 use tricord_fragment::log::{LineLabels, LogLines};
 use tricord_model::TraceId;
 use tricord_model::logs::DETECTED_LEVEL;
+use tricord_model::logs::level::ERROR_LEVELS;
 use tricord_model::text::quote;
 use tricord_trace_analysis::analysis::{CalledPeer, SpanProfile, TraceProfile};
 
 use super::phrases::phrases;
-use crate::log_fields::ERROR_LEVELS;
 use crate::period::Period;
 use crate::resource::{ResourceId, ServiceId, ServiceSelectors};
 

@@ -6,6 +6,7 @@ use futures::future::try_join;
 use tricord_fragment::log::LogLines;
 use tricord_logql::metric::MetricSeries;
 use tricord_model::logs::DETECTED_LEVEL;
+use tricord_model::logs::level::ERROR_LEVELS;
 use tricord_model::{Matcher, Signal};
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::{CatalogEntry, build_selectors, format_selector};
@@ -14,7 +15,7 @@ use super::example::Example;
 use super::groups::{ResourceGroup, select_groups};
 use super::id_search::IdSearch;
 use super::neighbor::{Neighbor, NeighborSearch, run_all};
-use crate::log_fields::{ERROR_LEVELS, level_filter};
+use crate::log_fields::level_filter;
 use crate::period::Period;
 use crate::session::CorrelationSession;
 

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tricord_logql::metric::MetricSeries;
 use tricord_model::logs::DETECTED_LEVEL;
+use tricord_model::logs::level::ERROR_LEVELS;
 use tricord_model::{Labels, Signal};
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::{CatalogEntry, build_selectors, format_selector};
 
 use super::{SystemReader, TimelineSegment};
-use crate::log_fields::ERROR_LEVELS;
 use crate::period::{NANOS_PER_MS, Period};
 use crate::resource::{ServiceFilter, ServiceId};
 use crate::significance::Proportion;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use futures::future::try_join4;
 use tricord_model::logs::DETECTED_LEVEL;
+use tricord_model::logs::level::ERROR_LEVELS;
 use tricord_model::{METRIC_NAME, Matcher, Signal};
 use tricord_promql::value::EvalGrid;
 use tricord_proxy_engine::Error;
@@ -12,7 +13,6 @@ use tricord_proxy_engine::catalog::{CatalogEntry, build_selectors, format_select
 use super::requests::RequestData;
 use crate::changes::split_image;
 use crate::definitions::EntityDefinitions;
-use crate::log_fields::ERROR_LEVELS;
 use crate::period::{MINUTE_MS, NANOS_PER_MS, Period};
 use crate::reader::{EntityDirectory, Operation, OperationOptions, SystemReader, Timeline};
 use crate::resource::{REQUEST_SPAN, ServiceId};

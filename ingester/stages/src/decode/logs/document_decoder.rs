@@ -1,10 +1,13 @@
 //! Converts JSON documents to log records. A document is flattened into fields, with nested keys joined by
 //! underscores, and a [`FieldMapping`] assigns their roles.
 
+use tricord_model::logs::level;
+
 use super::super::json::{JsonError, JsonReader, JsonToken};
 use super::document::MAX_FLATTENED_DEPTH;
-use super::field_mapping::{FieldMapping, level_from_priority};
+use super::field_mapping::FieldMapping;
 use super::fields::oversized_reason;
+use super::level::named_level;
 use super::{FieldText, LabelPairs, LogStream, RecordCollector, RecordFields, recycle_pairs, sort_fields};
 use crate::error::Error;
 
@@ -120,6 +123,8 @@ impl<'a> DocumentDecoder<'a> {
         pairs: &mut LabelPairs<'_>,
         collector: &mut RecordCollector<'_>,
     ) -> Result<DocumentResult, Error> {
+        // The fields that identify the sender may become the line, the timestamp or labels.
+        let coded_level = level::from_code(pairs);
         let message = self.mapping.take_message(pairs).or(self.has_empty_message.then_some(""));
         let time_ns = match self.mapping.take_time(pairs, collector.now_ns) {
             Ok(time_ns) => time_ns,
@@ -131,8 +136,8 @@ impl<'a> DocumentDecoder<'a> {
             Err(reason) => return Ok(Err(reason)),
         };
         stream.derive_service_name(&["PROGRAM", "programname", "appname", "SYSLOG_IDENTIFIER"]);
-        if stream.level.is_none() {
-            stream.level = level_from_priority(pairs);
+        if stream.level.is_none() && coded_level.is_some() {
+            stream.level = named_level(pairs).or(coded_level);
         }
 
         let is_accepted = match message {

@@ -5,8 +5,7 @@ use std::collections::BTreeMap;
 
 use super::document::edit_fields;
 use super::fields::append_key;
-use super::level::level_from_fields;
-use super::syslog::{MAX_FUTURE_NS, SEVERITIES, severity_to_level};
+use super::syslog::MAX_FUTURE_NS;
 use super::time::{parse_epoch_timestamp, parse_rfc3339};
 use super::{LabelPairs, RecordFields, is_field_or_duplicate, truncate_for_message};
 
@@ -220,21 +219,6 @@ impl FieldMapping {
         let edited = edit_fields(json, outer, &mut |name, _| self.is_ignored(name).then(String::new));
         edited.is_changed.then_some(edited.text)
     }
-}
-
-/// Returns the level for the syslog priority in the sorted `fields`, unless they specify a level. Only
-/// journald's `PRIORITY` may be a number, because applications use `priority` for their own scales.
-pub(super) fn level_from_priority(fields: &[(&str, &str)]) -> Option<&'static str> {
-    let index = field_index(fields, "PRIORITY").or_else(|| field_index(fields, "priority"))?;
-    if level_from_fields(fields).is_some() {
-        return None;
-    }
-
-    let severity = match fields[index] {
-        ("PRIORITY", value) if value.len() == 1 => value.parse::<u8>().ok().filter(|number| *number < 8)?,
-        (_, value) => SEVERITIES.iter().position(|name| *name == value)? as u8,
-    };
-    Some(severity_to_level(severity))
 }
 
 /// Parses a Unix time, or a date and time with a zone, into nanoseconds.

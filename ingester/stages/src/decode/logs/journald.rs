@@ -10,9 +10,10 @@
 
 use std::collections::VecDeque;
 
+use tricord_model::logs::level::from_syslog_severity;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::{FieldText, LogStream, RecordCollector, RecordFields, syslog};
+use super::{FieldText, LogStream, RecordCollector, RecordFields};
 use crate::error::Error;
 
 /// Longer field values are truncated. A field may contain the core dump of a crashed process.
@@ -288,7 +289,7 @@ impl<'a> JournalEntry<'a> {
         let stream = LogStream::new(labels).map_err(Error::Invalid)?;
         let time_ns = self.time_us.and_then(|time| time.checked_mul(1000)).unwrap_or(collector.now_ns);
         let line = self.message.map_or("", |message| fields.get(message));
-        let level = self.priority.map(|priority| (super::LEVEL_FIELD, syslog::severity_to_level(priority)));
+        let level = self.priority.and_then(from_syslog_severity).map(|level| (super::LEVEL_FIELD, level));
         collector.push_record(&stream, time_ns, line, level.as_slice(), fields)?;
         Ok(())
     }

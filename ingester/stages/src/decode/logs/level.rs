@@ -1,44 +1,26 @@
 //! Detects the level of a log record: from a level label or field if there is one, and otherwise from a key
-//! or keyword in the line.
+//! or keyword in the line. [`tricord_model::logs::level`] defines the names and numbers that senders use.
 //!
-//! The level is detected once, at ingestion, so that queries can count by level without reading log lines. An
-//! explicit level is stored unchanged, unless it is a spelling or abbreviation of a standard level.
+//! The level is detected once, at ingestion, so that queries can count by level without reading log lines. A
+//! level's name takes precedence over its number. If a key's value is neither, no later word replaces it.
 
 use tricord_model::logs::LEVEL_NAMES;
+use tricord_model::logs::level::{self, MAX_NAME_BYTES, NameScope, TRACEBACK_KEYS};
+
+use super::super::json::{JsonReader, JsonToken};
 
 /// Maximum object nesting depth at which a level key in a JSON line is recognized.
 const MAX_JSON_KEY_DEPTH: u32 = 3;
 /// The level of a record for which none is detected.
 const UNKNOWN_LEVEL: &str = "unknown";
 
-/// Returns the canonical name of a standard level, ignoring case.
-fn canonical_level(text: &str) -> Option<&'static str> {
-    const NAMES: [(&str, &str); 14] = [
-        ("info", "info"),
-        ("error", "error"),
-        ("warn", "warn"),
-        ("debug", "debug"),
-        ("trace", "trace"),
-        ("fatal", "fatal"),
-        ("critical", "critical"),
-        ("warning", "warn"),
-        ("information", "info"),
-        ("err", "error"),
-        ("inf", "info"),
-        ("wrn", "warn"),
-        ("dbg", "debug"),
-        ("trc", "trace"),
-    ];
-    NAMES.iter().find(|(name, _)| name.eq_ignore_ascii_case(text)).map(|(_, level)| *level)
-}
-
-/// [`canonical_level`] for the value of a level field, which some loggers color even in JSON output.
-fn canonical_field_level(value: &str) -> Option<&'static str> {
+/// Returns the level that the value of a level key names. Some loggers color it even in JSON output.
+fn level_from_value(value: &str) -> Option<&'static str> {
     const JSON_ESCAPE: &str = "\\u001b";
     if value.starts_with('\x1b') || value.starts_with(JSON_ESCAPE) {
-        return canonical_level(&strip_ansi_codes(&value.replace(JSON_ESCAPE, "\x1b")));
+        return level::from_name(&strip_ansi_codes(&value.replace(JSON_ESCAPE, "\x1b")), NameScope::Value);
     }
-    canonical_level(value)
+    level::from_name(value.trim_ascii(), NameScope::Value)
 }
 
 /// Removes ANSI control sequences, such as color codes. The result contains no escape character.
@@ -58,50 +40,44 @@ fn strip_ansi_codes(text: &str) -> String {
     plain
 }
 
-/// Returns the precedence of `name` as a level key (lower wins), or `None` if it is not a level key.
-#[inline]
-fn level_key_rank(name: &str) -> Option<usize> {
-    if !matches!(name.as_bytes().first(), Some(b'l' | b'L' | b's' | b'S')) || name.len() > 13 {
-        return None;
-    }
-    LEVEL_NAMES.iter().position(|key| key.eq_ignore_ascii_case(name))
+/// Returns the first result of `read` for the values of the level keys, in the order of their precedence.
+fn read_level_keys<'a, T>(pairs: &[(&str, &'a str)], read: impl Fn(&'a str) -> Option<T>) -> Option<T> {
+    let candidates = pairs.iter().filter_map(|&(name, value)| Some((level::key_rank(name)?, read(value)?)));
+    candidates.min_by_key(|(rank, _)| *rank).map(|(_, level)| level)
 }
 
-/// Returns the level that labels or metadata specify explicitly.
+/// Returns the known level that labels or metadata name. As in Loki, `notice` keeps its name.
+pub(super) fn named_level(pairs: &[(&str, &str)]) -> Option<&'static str> {
+    read_level_keys(pairs, |value| match value.eq_ignore_ascii_case("notice") {
+        true => Some("notice"),
+        false => level_from_value(value),
+    })
+}
+
+/// Returns the level that labels or metadata specify explicitly. An unknown name is returned unchanged.
 pub(crate) fn level_from_fields<'a>(pairs: &[(&'a str, &'a str)]) -> Option<&'a str> {
-    let candidates = pairs.iter().filter_map(|(name, value)| Some((level_key_rank(name)?, *value)));
-    let (_, value) = candidates.min_by_key(|(rank, _)| *rank)?;
-    Some(canonical_field_level(value).unwrap_or(value))
+    let known: Option<&'a str> = named_level(pairs).or_else(|| level::from_code(pairs));
+    known.or_else(|| read_level_keys(pairs, |value| value.parse::<i64>().is_err().then_some(value)))
 }
 
 /// Detects the level of a record whose stream labels do not specify one.
 pub(super) fn detect_level<'a>(metadata: &[(&'a str, &'a str)], line: &str) -> &'a str {
-    level_from_fields(metadata)
-        .or_else(|| level_from_severity_number(metadata))
-        .or_else(|| level_from_line(line))
-        .unwrap_or(UNKNOWN_LEVEL)
-}
-
-/// Maps the OpenTelemetry `severity_number` field to a level.
-fn level_from_severity_number(metadata: &[(&str, &str)]) -> Option<&'static str> {
-    let index = metadata.binary_search_by(|(name, _)| (*name).cmp("severity_number")).ok()?;
-    Some(match metadata[index].1.parse::<u8>().ok()? {
-        1..=4 => "trace",
-        5..=8 => "debug",
-        9..=12 => "info",
-        13..=16 => "warn",
-        17..=20 => "error",
-        21..=24 => "fatal",
-        _ => return None,
-    })
-}
-
-fn level_from_line(line: &str) -> Option<&'static str> {
-    let is_json = line.trim_start().starts_with('{');
-    if is_json && let Some(level) = level_from_json(line) {
-        return Some(level);
+    if let Some(level) = level_from_fields(metadata) {
+        return level;
     }
-    level_from_text(line, !is_json && may_have_logfmt_level(line))
+
+    let is_json = line.trim_start().starts_with('{');
+    let match_logfmt = !is_json && may_have_logfmt_level(line);
+    if is_json && let Some(level) = level_from_json(line) {
+        return level;
+    }
+    if !match_logfmt && metadata.iter().any(|(name, _)| level::key_rank(name).is_some()) {
+        return UNKNOWN_LEVEL;
+    }
+
+    let has_traceback = || metadata.iter().any(|(name, _)| TRACEBACK_KEYS.contains(name));
+    level_from_text(line, match_logfmt)
+        .unwrap_or_else(|| if has_traceback() { "error" } else { UNKNOWN_LEVEL })
 }
 
 /// Returns whether a line may have a logfmt level key. Without one, [`level_from_text`] can stop at the first
@@ -127,6 +103,7 @@ fn level_from_json(line: &str) -> Option<&'static str> {
     let mut object_depth = 0u32;
     let mut array_depth = 0u32;
     let mut nested_level: Option<(u32, &'static str)> = None;
+    let (mut has_unread_key, mut may_have_code) = (false, false);
 
     while let Some(byte) = bytes.get(offset) {
         offset += 1;
@@ -141,11 +118,17 @@ fn level_from_json(line: &str) -> Option<&'static str> {
                 let Some(end) = find_string_end(bytes, offset) else { break };
                 offset = end;
 
-                let is_key = line.get(start..end - 1).is_some_and(|name| level_key_rank(name).is_some());
-                if array_depth > 0 || object_depth > MAX_JSON_KEY_DEPTH || !is_key {
+                let name = line.get(start..end - 1).unwrap_or_default();
+                if array_depth > 0 || object_depth > MAX_JSON_KEY_DEPTH {
                     continue;
                 }
-                let Some(level) = string_value_after_key(line, offset).and_then(canonical_field_level) else {
+                if level::key_rank(name).is_none() {
+                    may_have_code |= object_depth <= 1 && level::is_code_key(name);
+                    continue;
+                }
+                let Some(value) = value_after_key(line, offset) else { continue };
+                let Some(level) = level_from_value(value) else {
+                    has_unread_key |= object_depth <= 1 && !matches!(value, "" | "null");
                     continue;
                 };
 
@@ -160,7 +143,26 @@ fn level_from_json(line: &str) -> Option<&'static str> {
         }
     }
 
-    nested_level.map(|(_, level)| level)
+    let coded_level = (has_unread_key || may_have_code).then(|| level::from_code(&top_level_fields(line)));
+    coded_level.flatten().or(nested_level.map(|(_, level)| level)).or(has_unread_key.then_some(UNKNOWN_LEVEL))
+}
+
+/// Returns the first members of a JSON object, up to a syntax error. String values lose their quotes.
+fn top_level_fields(line: &str) -> Vec<(&str, &str)> {
+    const MAX_FIELDS: usize = 64;
+    let mut json = JsonReader::new(line);
+    if !matches!(json.next_token(), Ok(JsonToken::Object)) {
+        return Vec::new();
+    }
+
+    let mut is_first = true;
+    let members = std::iter::from_fn(|| {
+        let name = json.next_member(&mut is_first).ok()??.as_unescaped().unwrap_or_default();
+        Some((name, json.skip_value().ok()?.trim_matches('"')))
+    });
+    let mut fields = Vec::with_capacity(MAX_FIELDS / 4);
+    fields.extend(members.take(MAX_FIELDS));
+    fields
 }
 
 /// Returns the offset after the next unescaped quote, searching from `from`.
@@ -175,59 +177,71 @@ fn find_string_end(bytes: &[u8], from: usize) -> Option<usize> {
     }
 }
 
-/// Returns the string value of the JSON key that ends at `offset`.
-fn string_value_after_key(line: &str, offset: usize) -> Option<&str> {
-    let value = line.get(offset..)?.trim_start().strip_prefix(':')?.trim_start().strip_prefix('"')?;
-    value.split('"').next()
+/// Returns the string or number after the JSON key that ends at `offset`.
+fn value_after_key(line: &str, offset: usize) -> Option<&str> {
+    let value = line.get(offset..)?.trim_start().strip_prefix(':')?.trim_start();
+    match value.strip_prefix('"') {
+        Some(quoted) => quoted.split('"').next(),
+        None => value.split(|c: char| !c.is_ascii_alphanumeric() && c != '-').next(),
+    }
 }
 
 /// Returns the level of the first logfmt level key if `match_logfmt` is set. Falls back to the first level
 /// keyword.
 fn level_from_text(line: &str, match_logfmt: bool) -> Option<&'static str> {
     let bytes = line.as_bytes();
+    let mut word_level = level::from_line_start(line);
+    let mut has_unread_key = false;
     // Bytes before `quoted_until` are inside the quoted value of another key.
-    let mut word_level = None;
     let mut quoted_until = 0;
     let mut previous = b' ';
 
-    for (offset, byte) in bytes.iter().enumerate() {
-        let preceding = std::mem::replace(&mut previous, *byte);
-        match byte.to_ascii_lowercase() {
-            b'l' | b's' if match_logfmt && preceding.is_ascii_whitespace() && offset >= quoted_until => {
-                if let Some(level) = level_from_logfmt_pair(line, offset) {
+    for (offset, &byte) in bytes.iter().enumerate() {
+        let preceding = std::mem::replace(&mut previous, byte);
+        match byte {
+            b'l' | b'L' | b's' | b'S'
+                if match_logfmt && preceding.is_ascii_whitespace() && offset >= quoted_until =>
+            {
+                let value = logfmt_level_value(line, offset).unwrap_or_default();
+                if let Some(level) = level::from_name(value, NameScope::Value) {
                     return Some(level);
                 }
+                has_unread_key |= !value.is_empty();
+                word_level = word_level.or_else(|| level_from_word(line, offset, preceding));
             }
-            b'i' | b'e' | b'w' | b'd' | b't' | b'f' | b'c'
-                if word_level.is_none() && can_precede_word(preceding) =>
-            {
-                word_level = level_from_word(line, offset);
-                if word_level.is_some() && !match_logfmt {
-                    return word_level;
-                }
+            b'a'..=b'z' | b'A'..=b'Z' if !preceding.is_ascii_alphabetic() && word_level.is_none() => {
+                word_level = level_from_word(line, offset, preceding);
             }
+            b'\n' if word_level.is_none() => word_level = level::from_line_start(&line[offset + 1..]),
             b'"' if match_logfmt && preceding == b'=' && offset >= quoted_until => {
                 quoted_until = find_string_end(bytes, offset + 1).unwrap_or(offset);
             }
             b'\x1b' => return level_from_text(&strip_ansi_codes(line), match_logfmt),
-            _ => {}
+            _ => continue,
+        }
+        if word_level.is_some() && !match_logfmt {
+            return word_level;
         }
     }
 
+    if has_unread_key {
+        // The key may be part of a message, as in `ERROR battery level=5`.
+        let (prefix, _) = line.split_once('=')?;
+        return level_from_text(prefix.rsplit_once(' ')?.0, false);
+    }
     word_level
 }
 
-/// Returns the level if a `key=level` pair starts at `offset`.
-fn level_from_logfmt_pair(line: &str, offset: usize) -> Option<&'static str> {
+/// Returns the value if a `key=value` pair with a level key starts at `offset`.
+fn logfmt_level_value(line: &str, offset: usize) -> Option<&str> {
     let rest = line.get(offset..)?;
-    let end = rest.bytes().take(14).position(|byte| byte == b'=')?;
-    level_key_rank(rest.get(..end)?)?;
+    let end = rest.bytes().take(MAX_NAME_BYTES + 1).position(|byte| byte == b'=')?;
+    level::key_rank(rest.get(..end)?)?;
     let value = &rest[end + 1..];
-    let value = match value.strip_prefix('"') {
-        Some(quoted) => quoted.split('"').next()?,
-        None => value.split(|c: char| c.is_ascii_whitespace()).next()?,
-    };
-    canonical_level(value)
+    match value.strip_prefix('"') {
+        Some(quoted) => quoted.split('"').next(),
+        None => value.split(|c: char| c.is_ascii_whitespace()).next(),
+    }
 }
 
 fn can_precede_word(previous: u8) -> bool {
@@ -235,82 +249,44 @@ fn can_precede_word(previous: u8) -> bool {
         || matches!(previous, b'[' | b'(' | b'{' | b'<' | b'"' | b'\'' | b'|' | b',' | b';' | b'=' | b'>')
 }
 
-/// Returns the level if a level keyword starts at `offset`. Ignores keywords that are part of a longer word,
-/// a file name or a JSON key.
-fn level_from_word(line: &str, offset: usize) -> Option<&'static str> {
-    const WORDS: [&str; 9] =
-        ["info", "error", "warn", "warning", "debug", "err", "trace", "fatal", "critical"];
+/// Returns the level if a level keyword starts at `offset`, after the byte `preceding`. Ignores keywords that
+/// are part of a longer word, a file name or a JSON key.
+#[inline]
+fn level_from_word(line: &str, offset: usize, preceding: u8) -> Option<&'static str> {
     let rest = &line.as_bytes()[offset..];
-    let len = rest.iter().take(9).position(|byte| !byte.is_ascii_alphabetic()).unwrap_or(rest.len().min(9));
-    let is_word_end = match rest.get(len..) {
-        None | Some([]) => true,
-        Some([b'"', b':', ..]) => false,
-        Some([b'.', next, ..]) => !next.is_ascii_alphanumeric(),
-        Some([next, ..]) => {
-            next.is_ascii() && !next.is_ascii_alphanumeric() && !matches!(next, b'_' | b'-' | b'/')
-        }
+    let initial = *rest.first()?;
+    let may_be_marked = initial.is_ascii_uppercase() || offset == 0 || matches!(preceding, b'[' | b':');
+    let may_be_word = may_be_marked || matches!(initial, b'i' | b'e' | b'w' | b'd' | b't' | b'f' | b'c');
+    if !may_be_word || !(can_precede_word(preceding) || matches!(preceding, b':' | b'.')) {
+        return None;
+    }
+    if may_be_marked && let Some(level) = level::from_tag(line.get(offset..)?) {
+        return Some(level);
+    }
+
+    let len = rest.iter().take(MAX_NAME_BYTES).take_while(|byte| byte.is_ascii_alphabetic()).count();
+    let (word, following) = (line.get(offset..offset + len)?, &rest[len..]);
+    let is_word_end = match following {
+        [] => true,
+        [b'"', b':', ..] => false,
+        [b'.', next, ..] => !next.is_ascii_alphanumeric(),
+        [next, ..] => next.is_ascii() && !next.is_ascii_alphanumeric() && !matches!(next, b'_' | b'-' | b'/'),
     };
-    let word = line.get(offset..offset + len).filter(|_| is_word_end)?;
-    WORDS.iter().find(|candidate| candidate.eq_ignore_ascii_case(word)).and_then(|word| canonical_level(word))
+    if !is_word_end {
+        return None;
+    }
+
+    let is_uppercase = || word.bytes().all(|byte| byte.is_ascii_uppercase());
+    let place = match (preceding, following.first().copied()) {
+        // nginx writes `[crit]`, Apache `[core:crit]` and Monolog `app.ERROR:`.
+        (b'[' | b':', Some(b']')) => NameScope::MarkedWord,
+        (b'.', Some(b':')) if is_uppercase() => NameScope::MarkedWord,
+        (b':' | b'.', _) => return None,
+        (_, next) if is_uppercase() || (offset == 0 && next == Some(b':')) => NameScope::MarkedWord,
+        _ => NameScope::Word,
+    };
+    level::from_name(word, place)
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[track_caller]
-    fn check(line: &str, expected: &str) {
-        assert_eq!(detect_level(&[], line), expected, "{line}");
-    }
-
-    #[test]
-    fn level_key_takes_precedence_over_keyword() {
-        check("the error is gone, level=info", "info");
-        check("msg=\"level=error\" lvl=Dbg", "debug");
-        check("level=\"WARNING\" x=1", "warn");
-        check("level=odd but an error", "error");
-        check("level=odd", "unknown");
-        check("=error a=1 SeverityText=info", "info");
-        check("error toplevel=info", "error");
-        check(r#"{"msg":"error","a":{"level":"debug"},"Level":"Information"}"#, "info");
-        check(r#"{"a":{"b":{"level":"trc"}}}"#, "trace");
-        check(r#"{"a":{"b":{"c":{"level":"trc"}}}}"#, "unknown");
-        check(r#"{"all":[{"level":"trc"}],"n":1}"#, "unknown");
-        check(r#"{"level":7,"log.level":"fatal"}"#, "fatal");
-        check(r#"{"level":"#, "unknown");
-        check(r#"{"a":{"level":"trc"},"msg":"cut o"#, "trace");
-    }
-
-    #[test]
-    fn matches_only_whole_words() {
-        check("2026-01-02 [WARN] disk", "warn");
-        check("cannot read: error.", "error");
-        check("wrote error.log and info-desk", "unknown");
-        check("terrors, informal", "unknown");
-        check("größe error", "error");
-        check("errorß", "unknown");
-        check(r#"{"error":null,"msg":"fine"}"#, "unknown");
-        check(r#"{"error":null,"msg":"a warning"}"#, "warn");
-        check("", "unknown");
-    }
-
-    #[test]
-    fn color_codes_are_ignored() {
-        check("12:00:01 \x1b[1;31mERROR\x1b[0m disk full", "error");
-        check("\x1b[2m12:00:01\x1b[0m \x1b(B\x1b[32minfo\x1b[39m: recovered from an error", "info");
-        check("error count reset \x1b[36mlevel\x1b[0m=debug", "debug");
-        check("t\x1b[1merror\x1b[0m \x1b\x1b[3", "unknown");
-        check(r#"{"level":"\u001b[33mwarn\u001b[39m","message":"an error"}"#, "warn");
-        assert_eq!(level_from_fields(&[("level", "\x1b[33mwarn\x1b[39m")]), Some("warn"));
-    }
-
-    #[test]
-    fn fields_take_precedence_over_line() {
-        assert_eq!(detect_level(&[("level", "notice")], "an error"), "notice");
-        assert_eq!(detect_level(&[("severity_number", "18"), ("severity_text", "Warning")], ""), "warn");
-        assert_eq!(detect_level(&[("severity_number", "18")], "info"), "error");
-        assert_eq!(detect_level(&[("severity_number", "0")], "info"), "info");
-        assert_eq!(level_from_fields(&[("LVL", "x"), ("Level", "ERR")]), Some("error"));
-        assert_eq!(level_from_fields(&[("levels", "x"), ("sev", "y")]), None);
-    }
-}
+mod tests;

@@ -4,12 +4,12 @@
 use std::net::Ipv6Addr;
 use std::ops::RangeInclusive;
 
+use tricord_model::logs::level::{SYSLOG_SEVERITIES, from_syslog_severity};
+
 use super::time::{days_since_epoch, parse_rfc3339, year_from_days};
 use super::{FieldText, LogStream, RecordCollector, RecordFields};
 use crate::error::Error;
 
-pub(super) const SEVERITIES: [&str; 8] =
-    ["emerg", "alert", "crit", "err", "warning", "notice", "info", "debug"];
 const FACILITIES: [&str; 24] = [
     "kern", "user", "mail", "daemon", "auth", "syslog", "lpr", "news", "uucp", "cron", "authpriv", "ftp",
     "ntp", "audit", "alert", "clock", "local0", "local1", "local2", "local3", "local4", "local5", "local6",
@@ -24,17 +24,6 @@ pub(super) const MAX_FUTURE_NS: i64 = 10 * 60 * 1_000_000_000;
 const MAX_TAG_BYTES: usize = 64;
 /// Limit for a tag that is followed by a process ID. Docker can put a full image reference there.
 const MAX_TAG_WITH_PID_BYTES: usize = 255;
-
-/// Maps a syslog severity number to a log level.
-pub(super) fn severity_to_level(severity: u8) -> &'static str {
-    match severity {
-        0 => "fatal",
-        1..=3 => "error",
-        4 => "warn",
-        5 | 6 => "info",
-        _ => "debug",
-    }
-}
 
 /// Information about a message that comes from the listener instead of the message itself.
 #[derive(Clone, Copy, Debug)]
@@ -117,8 +106,8 @@ impl SyslogDecoder {
             "facility",
             FACILITIES.get(usize::from(priority >> 3)).copied().unwrap_or_default(),
         );
-        fields.push_borrowed("severity", SEVERITIES[usize::from(priority & 7)]);
-        fields.push_borrowed(super::LEVEL_FIELD, severity_to_level(priority & 7));
+        fields.push_borrowed("severity", SYSLOG_SEVERITIES[usize::from(priority & 7)]);
+        fields.push_borrowed(super::LEVEL_FIELD, from_syslog_severity(priority & 7).unwrap_or_default());
 
         if parsed.time_ns.is_some_and(|sent_ns| sent_ns != time_ns) {
             fields.push_borrowed("original_timestamp", parsed.timestamp);

@@ -9,6 +9,7 @@ use tricord_api::client::loki::{LinePattern, LogStream, StreamEntry};
 use tricord_api::client::prometheus::QueryResult;
 use tricord_api::routes::loki;
 use tricord_model::format_timestamp;
+use tricord_model::logs::level::ERROR_LEVELS;
 
 use super::fetch_result;
 use crate::api::ApiSession;
@@ -23,8 +24,6 @@ const MAX_EXAMPLE_QUERIES: usize = 3;
 /// The labels that examples show. OTLP records have too many labels to repeat them all.
 const EXAMPLE_LABELS: [&str; 5] =
     ["service_name", "detected_level", "trace_id", "exception_type", "exception_message"];
-/// `SEVERE` is the name in `java.util.logging`.
-const ERROR_LEVELS: [&str; 4] = ["error", "critical", "fatal", "SEVERE"];
 const WILDCARD: &str = "<_>";
 
 /// A line of a query response.

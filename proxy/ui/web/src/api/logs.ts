@@ -61,7 +61,8 @@ export interface LogSummary {
 /** Converts a value of `detected_level`. */
 export function toLogLevel(text: string | undefined): LogLevel {
   if (text === "critical") return "fatal";
-  // `java.util.logging` has this name for errors.
+  if (text === "notice") return "info";
+  // Records that release 0.3.0 stored can have this name of `java.util.logging`.
   if (text === "SEVERE") return "error";
   return LOG_LEVELS.find((level) => level === text) ?? "unknown";
 }

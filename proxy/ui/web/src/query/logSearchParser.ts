@@ -56,7 +56,8 @@ const LEVEL_VALUES = new Map([
   ["critical", "fatal|critical"],
   ["error", "error|SEVERE"],
   ["warning", "warn"],
-  ...["warn", "info", "debug", "trace", "unknown"].map((level) => [level, level] as const),
+  ["info", "info|notice"],
+  ...["warn", "debug", "trace", "unknown"].map((level) => [level, level] as const),
 ]);
 
 interface SearchValue {

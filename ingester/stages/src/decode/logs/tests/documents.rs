@@ -29,6 +29,11 @@ fn default_field_names_of_shippers_are_recognized() {
             "PRIORITY=4 detected_level=warn",
         ),
         (
+            r#"{"msg":"m","level":50,"pid":7,"hostname":"h","timestamp":1767225540}"#,
+            "hostname=h service_name=unknown_service",
+            "detected_level=error level=50 pid=7",
+        ),
+        (
             r#"{"message":"m","kubernetes":{"pod_namespace":"n","container_name":"c"},"timestamp":1767225540}"#,
             "kubernetes_container_name=c kubernetes_pod_namespace=n service_name=c",
             "detected_level=unknown",
