@@ -3,15 +3,16 @@
 //!
 //! Besides sending documents, shippers check the server's version and license and install templates at
 //! startup. These requests get stub responses that let the shipper continue. Tricord needs none of that
-//! configuration and does not store it.
+//! configuration and does not store it. Ingest pipelines are refused, because they would change the documents.
 
 use std::sync::Arc;
 
-use axum::extract::Request;
+use axum::extract::{Query, Request};
 use axum::response::{IntoResponse, Response};
 use http::header::{CONTENT_TYPE, USER_AGENT};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use parking_lot::Mutex;
+use percent_encoding::percent_decode_str;
 use serde_json::json;
 use tricord_api::routes;
 use tricord_auth::RouteAccess;
@@ -31,7 +32,7 @@ const VERSION: &str = "8.17.0";
 /// A request that stores documents.
 #[derive(Debug)]
 enum WriteTarget<'a> {
-    Bulk,
+    Bulk { index: &'a str },
     Document { index: &'a str, id: Option<&'a str> },
 }
 
@@ -46,7 +47,8 @@ impl<'a> WriteTarget<'a> {
 
         let segments: Vec<&str> = path.split('/').collect();
         match segments[..] {
-            [.., "_bulk"] => Some(Self::Bulk),
+            [index, .., "_bulk"] => Some(Self::Bulk { index }),
+            ["_bulk"] => Some(Self::Bulk { index: "" }),
             [index, "_doc"] => Some(Self::Document { index, id: None }),
             [index, "_doc" | "_create", id] if is_name(id) => Some(Self::Document { index, id: Some(id) }),
             // An OTLP exporter with the wrong endpoint appends a path such as `/v1/logs`.
@@ -92,7 +94,7 @@ fn relative_path(path: &str) -> &str {
 /// Responds to any request other than a write.
 fn stub_response(path: &str, request: &Request) -> Response {
     let setup_apis =
-        ["_index_template", "_template", "_component_template", "_ilm", "_ingest", "_data_stream", "_alias"];
+        ["_index_template", "_template", "_component_template", "_ilm", "_data_stream", "_alias"];
     let first = path.split('/').next().unwrap_or_default();
     let license = json!({"uid": "tricord", "type": "basic", "mode": "basic", "status": "active"});
     let is_index = !path.is_empty() && !path.starts_with('_') && !path.contains('/');
@@ -110,6 +112,11 @@ fn stub_response(path: &str, request: &Request) -> Response {
             json!([{"cluster": "tricord", "status": "green"}])
         }
         (&Method::GET | &Method::HEAD, "_nodes") => json!({"cluster_name": "tricord", "nodes": {}}),
+        // Filebeat then tries to install its pipelines, and keeps its events until that succeeds.
+        (&Method::GET | &Method::HEAD, "_ingest") => {
+            return elasticsearch_error(StatusCode::NOT_FOUND, bulk::PIPELINE_REJECTION);
+        }
+        (_, "_ingest") => return elasticsearch_error(StatusCode::BAD_REQUEST, bulk::PIPELINE_REJECTION),
         (&Method::GET | &Method::HEAD, first) if setup_apis.contains(&first) => json!({}),
         (_, first) if setup_apis.contains(&first) => json!({"acknowledged": true}),
         // With ILM, Logstash checks for its rollover alias and creates the first index. It stops its pipeline
@@ -153,7 +160,8 @@ fn server_info(headers: &HeaderMap) -> serde_json::Value {
 async fn handle_write(ingester: &Ingester, target: WriteTarget<'_>, request: Request) -> Response {
     let metrics_guard = RequestMetricsGuard::new(ingester, "elasticsearch");
     let result = match target {
-        WriteTarget::Bulk => write_bulk(&metrics_guard, request).await,
+        _ if has_pipeline(request.uri()) => Err(Error::Invalid(bulk::PIPELINE_REJECTION.to_owned())),
+        WriteTarget::Bulk { index } => write_bulk(&metrics_guard, index, request).await,
         WriteTarget::Document { index, id } => write_document(&metrics_guard, index, id, request).await,
     };
 
@@ -163,7 +171,21 @@ async fn handle_write(ingester: &Ingester, target: WriteTarget<'_>, request: Req
     metrics_guard.record_response(response)
 }
 
-async fn write_bulk(metrics_guard: &RequestMetricsGuard<'_>, request: Request) -> Result<Response, Error> {
+fn has_pipeline(uri: &http::Uri) -> bool {
+    Query::<Vec<(String, String)>>::try_from_uri(uri)
+        .is_ok_and(|pairs| pairs.iter().any(|(name, value)| name == "pipeline" && bulk::is_pipeline(value)))
+}
+
+/// Returns the default mapping for a path with the segment `index`.
+fn mapping_for_index(index: &str) -> FieldMapping {
+    FieldMapping::default().with_index(percent_decode_str(index).decode_utf8_lossy().into_owned())
+}
+
+async fn write_bulk(
+    metrics_guard: &RequestMetricsGuard<'_>,
+    index: &str,
+    request: Request,
+) -> Result<Response, Error> {
     let items = Arc::new(Mutex::new(ItemResults::default()));
     let shared_items = Arc::clone(&items);
     let decode =
@@ -174,7 +196,7 @@ async fn write_bulk(metrics_guard: &RequestMetricsGuard<'_>, request: Request) -
             Ok(())
         };
 
-    let outcome = json_logs::write(metrics_guard, request, FieldMapping::default(), None, decode).await?;
+    let outcome = json_logs::write(metrics_guard, request, mapping_for_index(index), None, decode).await?;
     let response_body = items.lock().to_response_body(outcome.rejected.accepted_logs.as_ref());
     Ok(([(CONTENT_TYPE, "application/json")], response_body).into_response())
 }
@@ -186,7 +208,7 @@ async fn write_document(
     request: Request,
 ) -> Result<Response, Error> {
     let id = id.map(str::to_owned);
-    let mapping = FieldMapping::default();
+    let mapping = mapping_for_index(index);
     let outcome =
         json_logs::write(metrics_guard, request, mapping, id.clone(), json_documents::decode_single).await?;
     if outcome.rejected.is_failure() {

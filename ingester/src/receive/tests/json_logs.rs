@@ -23,6 +23,19 @@ async fn single_documents_are_stored() {
 }
 
 #[tokio::test]
+async fn index_of_the_action_or_the_path_is_stored() {
+    let setup = setup(Config::default());
+    let bulk = "{\"index\":{\"_id\":7,\"_index\":\"audit\"}}\n{}\n{\"index\":{}}\n{\"log\":\"a\"}\n";
+    post(&setup, "/elasticsearch/caf%C3%A9/_bulk?pipeline=_none", &[], bulk).await;
+    post(&setup, "/elasticsearch/shop/_doc", &[], DOCUMENT).await;
+
+    let records = setup.records();
+    let mut indices: Vec<_> = records.iter().filter_map(|record| record.metadata.get("_index")).collect();
+    indices.sort_unstable();
+    assert_eq!(indices, ["audit", "café", "shop"]);
+}
+
+#[tokio::test]
 async fn other_apis_and_invalid_documents_store_nothing() {
     let setup = setup(Config::default());
     for (path, body, status, reason) in [
@@ -30,6 +43,10 @@ async fn other_apis_and_invalid_documents_store_nothing() {
         ("/logs/_doc/_search", DOCUMENT, 404, "unsupported request"),
         ("/logs/_update/7", DOCUMENT, 404, "unsupported request"),
         ("/v1/logs", DOCUMENT, 404, "unsupported request"),
+        ("/_ingest/pipeline/scrub", "{}", 400, "pipelines are not supported"),
+        ("/logs/_doc?pipeline=scrub", DOCUMENT, 400, "pipelines are not supported"),
+        ("/_bulk?pipeline=scrub", "{\"index\":{}}\n{}\n", 400, "pipelines are not supported"),
+        ("/_bulk", "{\"index\":{\"pipeline\":\"scrub\"}}\n{}\n", 200, "pipelines are not supported"),
         ("/logs/_doc", "{} {}", 400, "trailing characters"),
         ("/logs/_doc", r#"{"@timestamp":"soon"}"#, 400, "invalid timestamp"),
     ] {

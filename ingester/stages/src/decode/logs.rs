@@ -268,10 +268,17 @@ impl<'s> RecordCollector<'s> {
     }
 
     /// Like [`RecordCollector::push_record`], for a JSON document that is stored as the line instead of as
-    /// metadata.
-    fn push_document(&mut self, stream: &LogStream<'_>, time_ns: i64, line: &str) -> Result<bool, Error> {
-        let metadata = [(LEVEL_FIELD, stream.level.unwrap_or_else(|| level::detect_level(&[], line)))];
-        let row = LogRow { time_ns, line, metadata: &metadata };
+    /// metadata. `index` is the field with its Elasticsearch index.
+    fn push_document(
+        &mut self,
+        stream: &LogStream<'_>,
+        time_ns: i64,
+        line: &str,
+        index: Option<(&str, &str)>,
+    ) -> Result<bool, Error> {
+        let level = stream.level.unwrap_or_else(|| level::detect_level(&[], line));
+        let metadata = [index.unwrap_or_default(), (LEVEL_FIELD, level)];
+        let row = LogRow { time_ns, line, metadata: &metadata[usize::from(index.is_none())..] };
         self.charge_record(stream, &row)?;
         Ok(self.sink.push_document(&stream.labels, &row))
     }

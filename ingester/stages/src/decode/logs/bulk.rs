@@ -7,7 +7,7 @@ use tricord_model::format_timestamp;
 
 use super::super::json::{JsonReader, JsonToken, push_quoted};
 use super::RecordCollector;
-use super::document_decoder::DocumentDecoder;
+use super::document_decoder::{DocumentDecoder, INDEX_FIELD};
 use crate::error::Error;
 
 pub use super::field_mapping::FieldMapping;
@@ -17,6 +17,23 @@ const RESPONSE_ITEM_BYTES: usize = 64;
 /// Estimated additional response bytes for a failed action. A reason of variable length is charged
 /// separately.
 const FAILED_ITEM_BYTES: usize = 128;
+
+/// The reason for refusing an ingest pipeline, which may be meant to remove secrets.
+pub const PIPELINE_REJECTION: &str =
+    "ingest pipelines are not supported; remove the pipeline from the client, and use log ingestion rules";
+
+/// Returns whether the value of a `pipeline` parameter selects a pipeline.
+#[must_use]
+pub fn is_pipeline(name: &str) -> bool {
+    !matches!(name, "" | "_none")
+}
+
+/// An action line of a bulk request.
+struct BulkAction<'a> {
+    name: &'static str,
+    index: Option<Cow<'a, str>>,
+    has_pipeline: bool,
+}
 
 /// The result of each bulk action: the record's timestamp in milliseconds, or the rejection reason.
 #[derive(Debug, Default)]
@@ -90,7 +107,7 @@ pub fn decode(
     let mut decoder = DocumentDecoder::new(mapping);
     while let Some(line) = lines.next() {
         collector.budget.charge(RESPONSE_ITEM_BYTES)?;
-        let action = parse_action(line)?;
+        let BulkAction { name: action, index, has_pipeline } = parse_action(line)?;
         if action == "delete" {
             collector.budget.charge(FAILED_ITEM_BYTES)?;
             items.0.push((action, Err("deleting individual log records is not supported".into())));
@@ -100,15 +117,13 @@ pub fn decode(
         let document = lines.next().ok_or_else(|| {
             Error::Invalid(format!("body ends after action {action:?}; expected a document line"))
         })?;
-        if action == "update" {
-            const REASON: &str = "updating log records is not supported; use create or index";
-            collector.budget.charge(FAILED_ITEM_BYTES)?;
-            collector.reject(1, REASON);
-            items.0.push((action, Err(REASON.into())));
-            continue;
-        }
+        let result = match action {
+            "update" => Err("updating log records is not supported; use create or index".to_owned()),
+            _ if has_pipeline => Err(PIPELINE_REJECTION.to_owned()),
+            _ => decoder.decode(document, index.as_deref(), collector)?,
+        };
 
-        match decoder.decode(document, collector)? {
+        match result {
             Ok(Some(time_ns)) => items.0.push((action, Ok(time_ns.div_euclid(1_000_000)))),
             Ok(None) => items.0.push((action, Err("document exceeds a tenant limit".into()))),
             Err(reason) => {
@@ -123,8 +138,7 @@ pub fn decode(
     Ok(())
 }
 
-/// Parses an action line and returns the action's name.
-fn parse_action(line: &str) -> Result<&'static str, Error> {
+fn parse_action(line: &str) -> Result<BulkAction<'_>, Error> {
     let mut json = JsonReader::new(line);
     let mut is_first = true;
     let name = match json.next_token()? {
@@ -133,8 +147,26 @@ fn parse_action(line: &str) -> Result<&'static str, Error> {
     };
     let known =
         ["create", "index", "update", "delete"].into_iter().find(|known| name.as_deref() == Some(known));
-    known.ok_or_else(|| {
+    let name = known.ok_or_else(|| {
         let line = super::truncate_for_message(line);
         Error::Invalid(format!("expected an action line (create or index), got {line:?}"))
-    })
+    })?;
+
+    let mut action = BulkAction { name, index: None, has_pipeline: false };
+    let has_parameters = json.next_token()? == JsonToken::Object;
+    let mut is_first = true;
+    while has_parameters && let Some(key) = json.next_member(&mut is_first)? {
+        let start = json;
+        let JsonToken::String(value) = json.next_token()? else {
+            json = start;
+            json.skip_value()?;
+            continue;
+        };
+        match &*key.unescape() {
+            INDEX_FIELD => action.index = Some(value.unescape()).filter(|index| !index.is_empty()),
+            "pipeline" => action.has_pipeline |= is_pipeline(&value.unescape()),
+            _ => {}
+        }
+    }
+    Ok(action)
 }

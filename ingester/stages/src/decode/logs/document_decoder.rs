@@ -11,6 +11,9 @@ use super::level::named_level;
 use super::{FieldText, LabelPairs, LogStream, RecordCollector, RecordFields, recycle_pairs, sort_fields};
 use crate::error::Error;
 
+/// The field that holds a document's Elasticsearch index.
+pub(super) const INDEX_FIELD: &str = "_index";
+
 /// The record's timestamp in nanoseconds, `None` if the sink rejected the record because of a limit, or the
 /// reason why the document is invalid.
 type DocumentResult = Result<Option<i64>, String>;
@@ -30,12 +33,14 @@ impl<'a> DocumentDecoder<'a> {
     }
 
     /// Passes a document's record to the collector. The caller must count an invalid document as rejected.
+    /// `index` overrides the mapping's index.
     ///
     /// # Errors
     /// [`Error::TooLarge`] if the budget is exhausted.
     pub(super) fn decode(
         &mut self,
         document: &'a str,
+        index: Option<&str>,
         collector: &mut RecordCollector<'_>,
     ) -> Result<DocumentResult, Error> {
         let flattened = self.flatten(document);
@@ -50,6 +55,10 @@ impl<'a> DocumentDecoder<'a> {
         let mut duplicate_names = Vec::new();
         let mut pairs = recycle_pairs(std::mem::take(&mut self.pair_buffer));
         self.fields.append_to(&mut pairs);
+        let index = index.unwrap_or(&self.mapping.index);
+        if !index.is_empty() {
+            pairs.push((INDEX_FIELD, index));
+        }
         sort_fields(&mut pairs, &mut duplicate_names);
 
         let result = self.push_record(document, &mut pairs, collector);
@@ -146,7 +155,8 @@ impl<'a> DocumentDecoder<'a> {
             }
             None => {
                 let edited = self.mapping.without_ignored(document, None);
-                collector.push_document(&stream, time_ns, edited.as_deref().unwrap_or(document))?
+                let index = pairs.iter().copied().find(|(name, _)| *name == INDEX_FIELD);
+                collector.push_document(&stream, time_ns, edited.as_deref().unwrap_or(document), index)?
             }
         };
         Ok(Ok(is_accepted.then_some(time_ns)))

@@ -35,6 +35,8 @@ pub struct FieldMapping {
     ignored: Vec<String>,
     /// Stream labels for the documents that lack them.
     labels: BTreeMap<String, String>,
+    /// The Elasticsearch index in the request's path, or an empty string.
+    pub(super) index: String,
 }
 
 impl Default for FieldMapping {
@@ -75,6 +77,7 @@ impl Default for FieldMapping {
             has_explicit_stream: false,
             ignored: Vec::new(),
             labels: BTreeMap::new(),
+            index: String::new(),
         }
     }
 }
@@ -113,6 +116,12 @@ impl FieldMapping {
     /// Adds `labels` to the stream of each document that has no labels with these names.
     pub fn with_labels(self, labels: BTreeMap<String, String>) -> Self {
         Self { labels, ..self }
+    }
+
+    /// Sets the Elasticsearch index of the documents whose action names none.
+    #[must_use]
+    pub fn with_index(self, index: String) -> Self {
+        Self { index, ..self }
     }
 
     /// Applies a query parameter whose value is a comma-separated list of field names. Returns false if the

@@ -70,7 +70,7 @@ fn push_document<'a>(
     decoder: &mut DocumentDecoder<'a>,
     collector: &mut RecordCollector<'_>,
 ) -> Result<(), Error> {
-    match decoder.decode(document, collector)? {
+    match decoder.decode(document, None, collector)? {
         Ok(_) => Ok(()),
         Err(reason) => reject(reason, collector),
     }

@@ -315,7 +315,7 @@ fn maps_bulk_documents_to_records() {
             "service_name=shop",
             1_000_000_000,
             "one",
-            "detected_level=warn log_level=WARN log_offset=7 tags=[\"a\",\"b\"]",
+            "_index=logs detected_level=warn log_level=WARN log_offset=7 tags=[\"a\",\"b\"]",
         ),
         record_tuple(
             "kubernetes_labels_app=k service_name=k",
