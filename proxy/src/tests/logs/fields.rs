@@ -22,6 +22,8 @@ async fn detects_fields_in_logfmt_json_and_metadata() {
         expected,
         "an explicit parser must yield the same fields"
     );
+    let both = "| json | logfmt | drop __error__, __error_details__";
+    assert_eq!(detected_fields(&format!("{{city=\"rome\"}} {both}"), "").await, expected);
     let json_field = |label: &str, kind: &str, cardinality: usize, path: Value| {
         let mut found = field(label, kind, cardinality, "json");
         found["jsonPath"] = path;
@@ -34,6 +36,7 @@ async fn detects_fields_in_logfmt_json_and_metadata() {
         json_field("user_id", "string", 3, json!(["user", "id"])),
     ]});
     assert_eq!(detected_fields("{app=\"gate\"}", "").await, expected);
+    assert_eq!(detected_fields(&format!("{{app=\"gate\"}} {both}"), "").await, expected);
     assert_eq!(
         detected_fields("{app=\"gate\"}", "&line_limit=2").await["fields"][3]["cardinality"],
         json!(2)

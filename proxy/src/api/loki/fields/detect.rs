@@ -82,18 +82,19 @@ struct FallbackParser {
 /// Collects the fields of log lines.
 pub(super) struct FieldDetector {
     fallback_parsers: Vec<FallbackParser>,
-    /// The names of the `json` and `logfmt` parsers in the query.
-    query_parsers: Vec<&'static str>,
+    /// Whether the query has a `json` stage.
+    has_json_parser: bool,
+    /// Whether the query has a `logfmt` stage.
+    has_logfmt_parser: bool,
     fields: BTreeMap<String, DetectedField>,
 }
 
 impl FieldDetector {
     pub(super) fn new(log: &LogExpr, now_ns: i64) -> Result<Self, Error> {
-        let query_parsers = log.stages.iter().filter_map(|stage| match stage {
-            Stage::Parser(Parser::Json(_)) => Some("json"),
-            Stage::Parser(Parser::Logfmt { .. }) => Some("logfmt"),
-            _ => None,
-        });
+        let has_json_parser = log.stages.iter().any(|stage| matches!(stage, Stage::Parser(Parser::Json(_))));
+        let has_logfmt_parser =
+            log.stages.iter().any(|stage| matches!(stage, Stage::Parser(Parser::Logfmt { .. })));
+
         let fallback = |name, parser| {
             let log = LogExpr { matchers: vec![], stages: vec![Stage::Parser(parser)] };
             let pipeline = Pipeline::new(&log, None, &RequiredLabels::All, now_ns)?;
@@ -101,7 +102,7 @@ impl FieldDetector {
         };
         let logfmt = Parser::Logfmt { strict: false, keep_empty: false, fields: vec![] };
         let fallback_parsers = vec![fallback("json", Parser::Json(vec![]))?, fallback("logfmt", logfmt)?];
-        Ok(Self { fallback_parsers, query_parsers: query_parsers.collect(), fields: BTreeMap::new() })
+        Ok(Self { fallback_parsers, has_json_parser, has_logfmt_parser, fields: BTreeMap::new() })
     }
 
     /// Returns the fields, sorted by name.
@@ -126,14 +127,19 @@ impl FieldDetector {
                 self.try_fallback_parsers(line, stream);
                 continue;
             }
-            let mut paths = JsonPathIndex::new(line, self.query_parsers.contains(&"json"));
+
+            let is_json = self.has_json_parser && line.text.trim_start().starts_with('{');
+            let mut paths = JsonPathIndex::new(line, is_json);
             for (name, value) in
                 labels.parsed.iter().filter(|(name, _)| !name.starts_with(ERROR_LABEL_PREFIX))
             {
-                let query_parsers = self.query_parsers.clone();
+                // `logfmt` also finds pairs in the strings of a JSON line.
+                let is_logfmt = self.has_logfmt_parser && (!is_json || paths.is_absent(name));
+                let parser = if is_logfmt { Some("logfmt") } else { self.has_json_parser.then_some("json") };
+
                 let field = self.field_mut(name);
                 field.add_value(value);
-                field.parsers.extend(query_parsers);
+                field.parsers.extend(parser);
                 field.json_path = field.json_path.take().or_else(|| paths.find(name));
             }
         }
@@ -190,6 +196,11 @@ impl<'a> JsonPathIndex<'a> {
         let path =
             self.by_label.get(label).or_else(|| self.by_label.get(label.strip_suffix(EXTRACTED_SUFFIX)?));
         path.cloned()
+    }
+
+    /// Returns whether the line is valid JSON without a key for `label`.
+    fn is_absent(&mut self, label: &str) -> bool {
+        self.find(label).is_none() && !self.by_label.is_empty()
     }
 
     fn walk(&mut self, value: &Value, path: &mut Vec<String>) {
