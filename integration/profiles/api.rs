@@ -264,6 +264,9 @@ async fn check_render(fixture: &ApiFixture) -> Result<()> {
         "levels": [[0, 105, 0, 0], [0, 105, 0, 1], [0, 90, 90, 2, 0, 15, 15, 3]],
     });
     assert_eq!(single["flamebearer"], expected);
+    let samples = single["timeline"]["samples"].as_array().into_iter().flatten();
+    let total: u64 = samples.filter_map(serde_json::Value::as_u64).sum();
+    ensure!(total == 105 && single["timeline"]["durationDelta"] == 30, "{single}");
     let middle = (fixture.start_ms + 30_000).to_string();
     let middle = middle.as_str();
     let parameters =

@@ -1,17 +1,18 @@
 //! `/pyroscope/render` and `/pyroscope/render-diff`, which return flame graphs in the flamebearer JSON format.
 
 use axum::extract::State;
+use serde::Serialize;
 use serde_json::{Value, json};
 use tricord_api::time::parse_rfc3339;
 use tricord_model::parse_duration_ms;
 use tricord_profile::{FrameDetail, ProfileSelector};
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::profiles::parse_query;
+use tricord_proxy_engine::profiles::{parse_query, query_totals};
+use tricord_proxy_engine::{Error, QueryContext};
 
 use super::connect::ConnectError;
 use super::levels::{build_levels, node_limit};
 use super::rendering::QUERY_KIND;
-use super::selection::{StackSelection, time_range};
+use super::selection::{StackSelection, default_step_ms, time_range};
 use super::sides::{GraphQuery, MergedSides};
 use crate::api::context::RequestContext;
 use crate::api::reply::to_json;
@@ -21,6 +22,15 @@ use crate::state::Proxy;
 
 /// The names of the parameters with a side's query, start and end.
 type SideParameters = [&'static str; 3];
+
+/// The totals of a flame graph's profiles in equal steps. Times are in seconds.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct Timeline {
+    start_time: i64,
+    duration_delta: i64,
+    samples: Vec<u64>,
+}
 
 /// `GET /pyroscope/render`
 pub(super) async fn render(
@@ -57,9 +67,33 @@ async fn query_graph(
     };
     // The format has no warnings, so a missing shard fails the request.
     let query_context = context_with_timeout(proxy, context)?.with_partial_results(false);
-    let body =
-        query.render(proxy, &query_context, move |sides, _| to_json(&build_flamebearer(sides, max_nodes)));
+    let timeline = match baseline {
+        Some(_) => None,
+        None => Some(query_timeline(proxy, &query_context, &query.main.selector).await?),
+    };
+
+    let body = query.render(proxy, &query_context, move |sides, _| {
+        to_json(&build_flamebearer(sides, max_nodes, timeline))
+    });
     Ok(body.await?.into_api_response("application/json"))
+}
+
+async fn query_timeline(
+    proxy: &Proxy,
+    context: &QueryContext,
+    selector: &ProfileSelector,
+) -> Result<Timeline, Error> {
+    let (start_ms, step_ms) = (selector.start_ms, default_step_ms(selector) / 1000 * 1000);
+    let totals = query_totals(proxy.engine(), context, selector.clone(), Vec::new(), step_ms).await?;
+
+    let step_of = |time_ms: i64| (time_ms.saturating_sub(start_ms).max(0) / step_ms) as usize;
+    let mut samples = vec![0u64; step_of(selector.end_ms) + 1];
+    for point in totals.value.iter().flat_map(|series| &series.points) {
+        if let Some(sample) = samples.get_mut(step_of(point.time_ms)) {
+            *sample = sample.saturating_add(point.value);
+        }
+    }
+    Ok(Timeline { start_time: start_ms / 1000, duration_delta: step_ms / 1000, samples })
 }
 
 pub(super) fn parse_selector(
@@ -97,7 +131,7 @@ pub(super) fn parse_time(text: &str, now_ms: i64) -> Option<i64> {
     }
 }
 
-fn build_flamebearer(sides: &MergedSides, max_nodes: usize) -> Value {
+fn build_flamebearer(sides: &MergedSides, max_nodes: usize, timeline: Option<Timeline>) -> Value {
     let graph = build_levels(sides.trees(), sides.is_diff, max_nodes);
     let levels: Vec<Vec<i64>> = graph.levels.into_iter().map(|level| level.values).collect();
     // Clients show `samples` as a duration, by dividing them by the sample rate.
@@ -109,6 +143,7 @@ fn build_flamebearer(sides: &MergedSides, max_nodes: usize) -> Value {
     let format = if sides.is_diff { "double" } else { "single" };
     let mut body = json!({
         "version": 1,
+        "timeline": timeline,
         "flamebearer": { "names": graph.names, "levels": levels, "numTicks": graph.total, "maxSelf": graph.max_self },
         "metadata": {
             "format": format,
