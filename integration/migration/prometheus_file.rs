@@ -92,6 +92,8 @@ async fn applies_and_reloads_jobs_rules_and_alerting() -> Result<()> {
     ensure!(default.query("temperature", None).await?.is_empty(), "scraped into the wrong tenant");
     let rules = shop.get("/api/v1/rules", &[]).await?.json()?["data"].take();
     ensure!(rules["groups"][0]["interval"].as_f64() == Some(1.0), "{rules}");
+    let config = shop.get("/api/v1/status/config", &[]).await?.json()?["data"]["yaml"].take();
+    ensure!(config.as_str().is_some_and(|text| text.contains(r#""scrape_interval": "1s""#)), "{config}");
     let log = tricord.log();
     let warnings = log.lines().filter(|line| line.contains("ignoring a key") && line.contains("storage"));
     ensure!(warnings.count() == 1, "{log}");

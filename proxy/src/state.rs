@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use tricord_agent_control::{ControlPlane, MAX_MESSAGE_BYTES};
 use tricord_correlation::EntityDefinitions;
 use tricord_metadata_client::{ClusterHandle, TenantUse};
-use tricord_model::{LimitOverrides, Tenant};
+use tricord_model::{HumanDuration, LimitOverrides, Tenant};
 use tricord_proxy_engine::scatter::ScatterExecutor;
 use tricord_proxy_engine::{Engine, EngineSettings, Error};
 use tricord_runtime::{TenantPermit, TenantSemaphore};
@@ -73,6 +73,8 @@ struct ProxyState {
     ingestion_limits: IngestionLimitsFn,
     entity_definitions: Arc<EntityDefinitions>,
     is_inspection_enabled: bool,
+    /// `global.scrape_interval` of the scrape configuration, if it is set.
+    scrape_interval: parking_lot::Mutex<Option<HumanDuration>>,
 }
 
 impl Proxy {
@@ -112,6 +114,7 @@ impl Proxy {
             started_ms: tricord_runtime::now_ms(),
             tails: TenantSemaphore::new(MAX_TAILS),
             replay_check: OnceLock::new(),
+            scrape_interval: parking_lot::Mutex::default(),
         })))
     }
 
@@ -132,6 +135,15 @@ impl Proxy {
     /// has an effect.
     pub fn set_replay_check(&self, is_replayed: impl Fn() -> bool + Send + Sync + 'static) {
         let _ = self.0.replay_check.set(Box::new(is_replayed));
+    }
+
+    /// Sets the scrape interval that `status/config` reports. `None` and 0 select Prometheus' default.
+    pub fn set_scrape_interval(&self, interval: Option<HumanDuration>) {
+        *self.0.scrape_interval.lock() = interval.filter(|interval| !interval.is_zero());
+    }
+
+    pub(crate) fn scrape_interval(&self) -> HumanDuration {
+        self.0.scrape_interval.lock().unwrap_or(HumanDuration::from_secs(60))
     }
 
     pub(crate) fn is_replaying(&self) -> bool {

@@ -91,12 +91,13 @@ struct FileReferences {
     scrape_config_files: Vec<String>,
 }
 
-/// The keys of `global` that apply to rule groups.
+/// The keys of `global` that a proxy uses: the defaults of rule groups, and the scrape interval that it reports.
 #[derive(Clone, Copy, Default, PartialEq, Deserialize)]
 #[serde(default)]
 pub(crate) struct RuleDefaults {
     evaluation_interval: Option<HumanDuration>,
     rule_query_offset: Option<HumanDuration>,
+    pub(crate) scrape_interval: Option<HumanDuration>,
 }
 
 impl RuleDefaults {

@@ -86,7 +86,7 @@ pub(super) fn start(
         metrics: process.metrics.clone(),
     };
     let ruler = Ruler::new(&process.settings.rules, deps).context("rules")?;
-    files.watch(process, &groups);
+    files.watch(process, &groups, proxy.clone());
 
     let external_url = match process.settings.external_url.as_str() {
         "" => format!("{scheme}://{}", address.http),

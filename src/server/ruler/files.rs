@@ -72,8 +72,14 @@ impl RuleSources {
         })
     }
 
-    /// Applies the groups of all sources now and after each change, until shutdown.
-    pub(super) fn watch(self, process: &mut ProcessContext, store: &Arc<ClusterGroupStore>) {
+    /// Applies the groups of all sources now and after each change, until shutdown. Also passes the scrape
+    /// interval to `proxy`.
+    pub(super) fn watch(
+        self,
+        process: &mut ProcessContext,
+        store: &Arc<ClusterGroupStore>,
+        proxy: tricord_proxy::Proxy,
+    ) {
         let sources = Arc::new(Mutex::new([GroupMap::new(), GroupMap::new(), GroupMap::new()]));
         let update_source = |index: usize| {
             let sources = Arc::clone(&sources);
@@ -97,6 +103,7 @@ impl RuleSources {
             let gauge_name = "tricord_scrape_config_rules_last_reload_successful";
             files.watch(process, gauge_name, move |(groups, defaults)| {
                 update(groups);
+                proxy.set_scrape_interval(defaults.scrape_interval);
                 parser_sender.send_modify(|parser| parser.defaults = defaults);
             });
         }

@@ -74,7 +74,9 @@ pub(super) async fn config(State(proxy): State<Proxy>) -> Result<JsonReply, Erro
     let text = serde_json::to_value(config).and_then(|mut settings| {
         // Retention is a process-wide setting, so it is not serialized with the proxy's section.
         settings["retention"] = config.retention.to_string().into();
-        serde_json::to_string_pretty(&json!({ "proxy": settings }))
+        // Kiali derives its shortest time range from the scrape interval.
+        let global = json!({ "scrape_interval": proxy.scrape_interval().to_string() });
+        serde_json::to_string_pretty(&json!({ "global": global, "proxy": settings }))
     });
     let text = text.map_err(|error| Error::Internal(error.to_string()))?;
     Ok(JsonReply::json(&json!({ "yaml": text })))
