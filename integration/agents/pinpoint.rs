@@ -46,14 +46,14 @@ async fn send_metadata(address: &str) -> Result<()> {
 }
 
 fn check_span(span: &TraceSpan, kind: SpanKind, attributes: &[(&str, &str)]) {
-    assert_eq!(span.json["kind"], kind as i32, "{span:#?}");
+    assert_eq!(span.json["kind"], kind.as_str_name(), "{span:#?}");
     for (key, value) in attributes {
         assert_eq!(span.attributes.get(*key).map(String::as_str), Some(*value), "{key} in {span:#?}");
     }
 }
 
 fn check_exception(span: &TraceSpan, class: &str) {
-    assert_eq!(span.json["status"]["code"], StatusCode::Error as i32, "{span:#?}");
+    assert_eq!(span.json["status"]["code"], StatusCode::Error.as_str_name(), "{span:#?}");
     assert_eq!(span.json["events"][0]["attributes"][0]["value"]["stringValue"], class, "{span:#?}");
 }
 

@@ -14,6 +14,8 @@ use opentelemetry_proto::tonic::collector::trace::v1::{
 };
 use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue, any_value::Value as Any};
 use opentelemetry_proto::tonic::resource::v1::Resource;
+use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
+use opentelemetry_proto::tonic::trace::v1::status::StatusCode;
 use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span};
 use prost::Message;
 use serde_json::Value;
@@ -217,8 +219,7 @@ impl SpanOracle {
         let batches = response["batches"].as_array().into_iter().flatten();
         let scopes = batches.flat_map(|batch| batch["scopeSpans"].as_array().into_iter().flatten());
         let spans = scopes.flat_map(|scope| scope["spans"].as_array().into_iter().flatten());
-        let mut stored: Vec<Span> =
-            spans.map(|span| Ok(serde_json::from_value(span.clone())?)).collect::<Result<_>>()?;
+        let mut stored: Vec<Span> = spans.map(parse_span).collect::<Result<_>>()?;
         stored.sort_by(|a, b| a.span_id.cmp(&b.span_id));
         numbers.sort_unstable();
         let mut sent: Vec<Span> = numbers.iter().map(|number| self.span(*number)).collect();
@@ -245,6 +246,18 @@ impl SpanOracle {
             None => Ok(0.0),
         }
     }
+}
+
+/// Parses a span of Tempo's JSON, which has names where OTLP's JSON has numbers.
+fn parse_span(span: &Value) -> Result<Span> {
+    let mut span = span.clone();
+    if let Some(kind) = span["kind"].as_str().and_then(SpanKind::from_str_name) {
+        span["kind"] = i32::from(kind).into();
+    }
+    if let Some(code) = span["status"]["code"].as_str().and_then(StatusCode::from_str_name) {
+        span["status"]["code"] = i32::from(code).into();
+    }
+    Ok(serde_json::from_value(span)?)
 }
 
 /// Returns the traces that match `query`, each with the numbers of its matching spans.

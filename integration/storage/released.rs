@@ -66,9 +66,12 @@ pub(crate) async fn start_from_archive(archive: &Path, config: &Path) -> Result<
 pub(crate) fn parse_stored_results(stored: &Value) -> Result<(AllSignalsFixture, Vec<(String, Value)>)> {
     let at_ms = stored["at_ms"].as_i64().context("at_ms")?;
     let data = AllSignalsFixture { time_ms: at_ms, has_logs: stored["has_logs"] == true };
-    // Released versions returned no status for a span that was sent without one.
-    let results =
-        stored["answers"].to_string().replace(r#""status":null"#, r#""status":{"code":0,"message":""}"#);
+    // Released versions returned numbers for a span's kind and status code, and some omitted an unset status.
+    let results = stored["answers"]
+        .to_string()
+        .replace(r#""status":null"#, r#""status":{"code":0,"message":""}"#)
+        .replace(r#""code":0"#, r#""code":"STATUS_CODE_UNSET""#)
+        .replace(r#""kind":2"#, r#""kind":"SPAN_KIND_SERVER""#);
     Ok((data, serde_json::from_str(&results)?))
 }
 

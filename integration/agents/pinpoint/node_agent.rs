@@ -100,7 +100,7 @@ async fn check_checkout(front: &TestClient, proxy: &TestClient) -> Result<()> {
     check_exception(span_named(&spans, "express.middleware.decline")?, "RangeError");
     let failed_calls = spans
         .iter()
-        .filter(|span| span.name == "GET" && span.json["status"]["code"] == StatusCode::Error as i32);
+        .filter(|span| span.name == "GET" && span.json["status"]["code"] == StatusCode::Error.as_str_name());
     assert_eq!(failed_calls.count(), 1);
     Ok(())
 }

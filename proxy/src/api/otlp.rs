@@ -6,6 +6,7 @@ use bytes::Bytes;
 use opentelemetry_proto::tonic::common::v1::{AnyValue, InstrumentationScope, KeyValue, any_value};
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use opentelemetry_proto::tonic::trace::v1::Span;
+use opentelemetry_proto::tonic::trace::v1::span::{Event, Link};
 use prost::Message;
 use prost::encoding::{encode_varint, encoded_len_varint};
 use serde::Serialize;
@@ -102,6 +103,59 @@ fn output_items(
     })
 }
 
+/// A span as in OTLP JSON, except that Tempo writes the kind and the status code as names.
+#[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
+struct TempoSpan {
+    trace_id: String,
+    span_id: String,
+    trace_state: String,
+    parent_span_id: String,
+    flags: u32,
+    name: String,
+    kind: &'static str,
+    start_time_unix_nano: String,
+    end_time_unix_nano: String,
+    attributes: Vec<KeyValue>,
+    dropped_attributes_count: u32,
+    events: Vec<Event>,
+    dropped_events_count: u32,
+    links: Vec<Link>,
+    dropped_links_count: u32,
+    status: TempoStatus,
+}
+
+#[derive(Serialize)]
+struct TempoStatus {
+    message: String,
+    code: &'static str,
+}
+
+impl From<Span> for TempoSpan {
+    fn from(span: Span) -> Self {
+        let kind = span.kind().as_str_name();
+        let status = span.status.unwrap_or_default();
+        Self {
+            trace_id: hex::encode(span.trace_id),
+            span_id: hex::encode(span.span_id),
+            trace_state: span.trace_state,
+            parent_span_id: hex::encode(span.parent_span_id),
+            flags: span.flags,
+            name: span.name,
+            kind,
+            start_time_unix_nano: span.start_time_unix_nano.to_string(),
+            end_time_unix_nano: span.end_time_unix_nano.to_string(),
+            attributes: span.attributes,
+            dropped_attributes_count: span.dropped_attributes_count,
+            events: span.events,
+            dropped_events_count: span.dropped_events_count,
+            links: span.links,
+            dropped_links_count: span.dropped_links_count,
+            status: TempoStatus { code: status.code().as_str_name(), message: status.message },
+        }
+    }
+}
+
 fn write_json<T: Serialize>(out: &mut Vec<u8>, value: &T) -> Result<(), Error> {
     serde_json::to_writer(out, value).map_err(|error| Error::Internal(error.to_string()))
 }
@@ -157,7 +211,10 @@ pub(super) fn render_json(
                 }
                 let mut span = decode::<Span>(&span)?;
                 span.status.get_or_insert_default();
-                write_json(out, &span)?;
+                match envelope {
+                    TraceEnvelope::Jaeger => write_json(out, &span)?,
+                    _ => write_json(out, &TempoSpan::from(span))?,
+                }
             }
             None => return Ok(false),
         }
@@ -321,6 +378,17 @@ mod tests {
                     super::render_json(group_spans(&records), envelope, partial_message.map(str::to_owned));
                 serde_json::from_slice(&collect_bytes(writer)).unwrap()
             };
+            assert_eq!(
+                to_json(TraceEnvelope::Jaeger, None),
+                json!({ "result": { "resourceSpans": expected } })
+            );
+
+            let with_names = json!(expected)
+                .to_string()
+                .replace(r#""kind":0"#, r#""kind":"SPAN_KIND_UNSPECIFIED""#)
+                .replace(r#""code":0"#, r#""code":"STATUS_CODE_UNSET""#)
+                .replace(r#""code":2"#, r#""code":"STATUS_CODE_ERROR""#);
+            let expected: Value = serde_json::from_str(&with_names).unwrap();
             assert_eq!(to_json(TraceEnvelope::Bare, None), json!({ "batches": expected }));
             assert_eq!(to_json(TraceEnvelope::Bare, Some("why")), json!({ "batches": expected }));
             let trace = json!({ "resourceSpans": expected });

@@ -36,9 +36,6 @@ pub(super) static TOOL: ToolDefinition = ToolDefinition {
 const ANALYSIS_LIMIT: u64 = 1000;
 /// Maximum length of the lists that explain the duration.
 const MAX_TIMING_ITEMS: usize = 8;
-/// The names of OTLP's span kinds and status codes, indexed by number.
-const SPAN_KINDS: [&str; 6] = ["unspecified", "internal", "server", "client", "producer", "consumer"];
-const STATUS_CODES: [&str; 3] = ["unset", "ok", "error"];
 
 async fn run(arguments: &Arguments, api: &ApiSession) -> Result<ToolOutput, Error> {
     let (trace_id, span_id) = (arguments.text("trace_id"), arguments.text("span_id"));
@@ -107,10 +104,8 @@ fn find_span<'a>(trace: &'a OtlpTrace, span_id: &str) -> Option<(&'a OtlpResourc
 }
 
 fn describe_span(resource: &OtlpResource, span: &OtlpSpan) -> Value {
-    let name_of =
-        |names: &[&'static str], number: i32| names.get(number.max(0) as usize).copied().unwrap_or("unknown");
-    let kind = name_of(&SPAN_KINDS, span.kind);
-    let status = name_of(&STATUS_CODES, span.status.code);
+    let kind = span.kind.trim_start_matches("SPAN_KIND_").to_ascii_lowercase();
+    let status = span.status.code.trim_start_matches("STATUS_CODE_").to_ascii_lowercase();
     let nanos = |text: &str| text.parse::<u64>().unwrap_or(0);
     let duration_ns = nanos(&span.end_time_unix_nano).saturating_sub(nanos(&span.start_time_unix_nano));
 

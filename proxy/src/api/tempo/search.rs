@@ -1,4 +1,4 @@
-//! Trace search, with TraceQL or with the legacy parameters `tags`, `minDuration` and `maxDuration`.
+//! Trace search, with TraceQL or the legacy parameter `tags`. `minDuration` and `maxDuration` apply to both.
 
 use axum::extract::State;
 use tricord_fragment::trace::{SearchQuery, TraceqlSearch};
@@ -72,20 +72,6 @@ fn parse_limits(context: &RequestContext) -> Result<(u32, u32), Error> {
 /// Parses the parameters of a search.
 pub(super) fn parse_search(context: &RequestContext) -> Result<TraceSearchRequest, Error> {
     let params = &context.params;
-    let legacy_params = ["tags", "minDuration", "maxDuration"];
-    if legacy_params.iter().all(|name| params.get(name).is_empty()) {
-        return Ok(TraceSearchRequest::Traceql(traceql_search(
-            context,
-            &parse_span_stages(params.get("q"))?,
-        )?));
-    }
-    let ((start_ns, end_ns), (limit, spans_per_trace)) = (parse_time_range(context)?, parse_limits(context)?);
-    if !params.get("q").is_empty() {
-        return Err(Error::BadData(format!(
-            "q cannot be combined with {}; move all conditions into q",
-            legacy_params.join(", ")
-        )));
-    }
     let duration = |name: &str| match params.get(name) {
         "" => Ok(0),
         text => match parse_duration_literal(text) {
@@ -97,6 +83,23 @@ pub(super) fn parse_search(context: &RequestContext) -> Result<TraceSearchReques
     if max_trace_ns > 0 && min_trace_ns > max_trace_ns {
         return Err(Error::invalid_parameter("maxDuration", "must not be less than minDuration"));
     }
+
+    let (query, has_tags) = (params.get("q"), !params.get("tags").is_empty());
+    if !query.is_empty() && has_tags {
+        return Err(Error::BadData("q cannot be combined with tags; move all conditions into q".to_owned()));
+    }
+    let has_durations = ["minDuration", "maxDuration"].iter().any(|name| !params.get(name).is_empty());
+    if !query.is_empty() || !(has_tags || has_durations) {
+        let mut stages = parse_span_stages(query)?;
+        for (operator, nanos) in [(">=", min_trace_ns), ("<=", max_trace_ns)] {
+            if nanos > 0 {
+                stages.extend(parse_span_stages(&format!("{{ traceDuration {operator} {nanos}ns }}"))?);
+            }
+        }
+        return Ok(TraceSearchRequest::Traceql(traceql_search(context, &stages)?));
+    }
+
+    let ((start_ns, end_ns), (limit, spans_per_trace)) = (parse_time_range(context)?, parse_limits(context)?);
     Ok(TraceSearchRequest::Legacy(SearchQuery {
         conditions: parse_legacy_tags(params.get("tags"))?,
         start_ns,
@@ -138,6 +141,12 @@ mod tests {
         };
         assert_eq!((search.limit, search.spans_per_set, search.query.as_str()), (7, 2, "{ name = \"a\" }"));
         assert_eq!((search.start_ns, search.end_ns), (10_000_000_000, 20_999_999_999));
+        let TraceSearchRequest::Traceql(slow) = parse("q=%7Bname%3D%22a%22%7D&minDuration=100ms").unwrap()
+        else {
+            panic!("expected a TraceQL search");
+        };
+        let expected = parse_span_stages(r#"{ name = "a" } | { traceDuration >= 100ms }"#).unwrap();
+        assert_eq!(parse_span_stages(&slow.query).unwrap(), expected);
         let TraceSearchRequest::Legacy(legacy) =
             parse("tags=service.name%3Dshop%20name%3Da&minDuration=100ms&maxDuration=1s").unwrap()
         else {

@@ -152,7 +152,7 @@ pub struct OtlpSpan {
     pub span_id: String,
     pub parent_span_id: Option<String>,
     pub name: Option<String>,
-    pub kind: i32,
+    pub kind: String,
     pub start_time_unix_nano: String,
     pub end_time_unix_nano: String,
     pub status: OtlpStatus,
@@ -165,7 +165,7 @@ pub struct OtlpSpan {
 #[derive(Default, Deserialize)]
 #[serde(default)]
 pub struct OtlpStatus {
-    pub code: i32,
+    pub code: String,
     pub message: Option<String>,
 }
 

@@ -26,10 +26,10 @@ export interface OtlpSpan {
   spanId: string;
   parentSpanId?: string;
   name: string;
-  kind?: number;
+  kind?: string;
   startTimeUnixNano: string;
   endTimeUnixNano: string;
-  status?: { code?: number; message?: string };
+  status?: { code?: string; message?: string };
   attributes?: OtlpAttribute[];
   events?: OtlpEvent[];
   links?: { traceId: string; spanId: string; attributes?: OtlpAttribute[] }[];
@@ -43,7 +43,15 @@ export interface OtlpTrace {
 }
 
 export const SPAN_KINDS = ["unspecified", "internal", "server", "client", "producer", "consumer"] as const;
-export const SPAN_STATUSES = ["unset", "ok", "error"] as const;
+const SPAN_STATUSES = ["unset", "ok", "error"] as const;
+
+export function spanKind({ kind }: OtlpSpan): (typeof SPAN_KINDS)[number] {
+  return SPAN_KINDS.find((name) => kind === `SPAN_KIND_${name.toUpperCase()}`) ?? "unspecified";
+}
+
+export function spanStatus({ status }: OtlpSpan): (typeof SPAN_STATUSES)[number] {
+  return SPAN_STATUSES.find((name) => status?.code === `STATUS_CODE_${name.toUpperCase()}`) ?? "unset";
+}
 
 /** Returns a value that a TraceQL filter can compare exactly, or undefined. */
 export function toScalar(value: OtlpAttribute["value"]): string | number | boolean | undefined {

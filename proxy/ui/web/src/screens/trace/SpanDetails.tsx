@@ -8,7 +8,7 @@ import {
   type OtlpAttribute,
   type OtlpEvent,
   type OtlpSpan,
-  SPAN_STATUSES,
+  spanStatus,
   toScalar,
 } from "../../api/otlp";
 import { CopyButton } from "../../components/Button";
@@ -110,7 +110,7 @@ function SpanOverview({ span, otlp, trace }: { span: Span; otlp: OtlpSpan; trace
       shiftNs ? `moved ${formatNanos(Math.abs(shiftNs))} ${shiftNs > 0 ? "later" : "earlier"}` : "",
     ],
     ["Kind", span.kind],
-    ["Status", SPAN_STATUSES[otlp.status?.code ?? 0] ?? ""],
+    ["Status", spanStatus(otlp)],
     ["Scope", span.scope],
     ["Span ID", span.id],
   ];

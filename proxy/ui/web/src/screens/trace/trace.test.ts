@@ -13,7 +13,9 @@ import { buildTrace, findProfiledSpanId, type Interval, type Span, type Trace } 
 
 /** 2026-05-01T10:00:00Z, which a number cannot represent to the nanosecond. */
 const BASE_NANOS = 1_777_629_600_000_000_000n;
-const FAILED = { status: { code: 2 } };
+const CLIENT = "SPAN_KIND_CLIENT";
+const SERVER = "SPAN_KIND_SERVER";
+const FAILED = { status: { code: "STATUS_CODE_ERROR" } };
 /** Required fields of the analysis that these tests do not depend on. */
 const TIMING = { offset_ns: 0, duration_ns: 0 };
 const STEP = { ...TIMING, depth: 0, self_ns: 0 };
@@ -230,8 +232,8 @@ test("the critical path and the network gaps exclude the time of children", () =
   const analysis = toAnalysis({ critical_path: { duration_ns: 100, steps, operations: [] } });
   const trace = toTrace(
     [
-      ["client", "", 0, 100, { kind: 3 }],
-      ["server", "client", 10, 150, { kind: 2 }],
+      ["client", "", 0, 100, { kind: CLIENT }],
+      ["server", "client", 10, 150, { kind: SERVER }],
     ],
     analysis,
   );
@@ -310,11 +312,11 @@ test("placeholders become missing spans, and inferred parents have a reason", ()
 
 test("a hop joins two observations of one request, and the slowest hop is a finding", () => {
   const trace = toTrace([
-    ["call", "", 0, 100, { kind: 3 }],
-    ["sent", "call", 1, 99, { kind: 3, point: "Client NIC" }],
-    ["received", "sent", 30, 98, { kind: 2, point: "Server NIC", service: "cart" }],
-    ["query", "received", 40, 50, { kind: 3, point: "Client NIC", service: "cart" }],
-    ["request only", "query", 41, 41, { kind: 2, point: "Server NIC", service: "db" }],
+    ["call", "", 0, 100, { kind: CLIENT }],
+    ["sent", "call", 1, 99, { kind: CLIENT, point: "Client NIC" }],
+    ["received", "sent", 30, 98, { kind: SERVER, point: "Server NIC", service: "cart" }],
+    ["query", "received", 40, 50, { kind: CLIENT, point: "Client NIC", service: "cart" }],
+    ["request only", "query", 41, 41, { kind: SERVER, point: "Server NIC", service: "db" }],
   ]);
   assert.deepEqual(
     trace.spans.map((span) => findNextHop(span)?.delayNs),

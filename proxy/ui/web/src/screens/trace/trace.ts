@@ -6,8 +6,9 @@ import {
   type OtlpAttribute,
   type OtlpSpan,
   type OtlpTrace,
-  SPAN_KINDS,
-  SPAN_STATUSES,
+  type SPAN_KINDS,
+  spanKind,
+  spanStatus,
 } from "../../api/otlp";
 import { listSpans } from "./analysis";
 
@@ -118,8 +119,8 @@ function readSpans({ batches }: OtlpTrace, baseNanos: bigint): Map<string, Span>
           key,
           name: otlp.name || "Unnamed span",
           service,
-          kind: SPAN_KINDS[otlp.kind ?? 0] ?? "unspecified",
-          isFailed: SPAN_STATUSES[otlp.status?.code ?? 0] === "error",
+          kind: spanKind(otlp),
+          isFailed: spanStatus(otlp) === "error",
           startNs,
           endNs: Math.max(startNs, Number(BigInt(otlp.endTimeUnixNano) - baseNanos)),
           shiftNs: 0,
