@@ -9,7 +9,9 @@ use reqwest::redirect::{Action, Attempt, Policy};
 use reqwest::{Method, StatusCode};
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::Value;
-use tricord_api::client::{ApiRequest, MissingData, ResponseOutcome, decode, decode_data};
+use tricord_api::client::{
+    ApiRequest, MissingData, PARTIAL_RESPONSE_HEADER, ResponseOutcome, decode, decode_data,
+};
 use tricord_api::routes::ingestion;
 
 use crate::ServerConfig;
@@ -251,10 +253,11 @@ impl ApiClient {
         Ok((decode_data(response.body.as_bytes())?, response))
     }
 
-    /// Reads the whole response. The caller handles error statuses other than 401 and 403.
+    /// Reads the whole response. The caller handles error statuses other than 401 and 403, and calls
+    /// [`HttpResponse::ensure_complete`] after it has printed a query's result.
     pub(crate) async fn fetch(&self, request: ApiRequest) -> Result<HttpResponse> {
         let url = strip_credentials(&format!("{}{}", self.base_url_for(&request), request.target.path()));
-        let response = self.send(request).await?;
+        let response = self.send(request.with_headers(&[(PARTIAL_RESPONSE_HEADER, "allow")])).await?;
 
         let status = response.status();
         let missing_data = MissingData::from_headers(response.headers()).describe();

@@ -3,6 +3,9 @@
 # Copy this file to Grafana's provisioning/datasources directory and replace 127.0.0.1:7300 with the HTTP address of
 # Tricord (in a cluster, of a proxy).
 #
+# The Prometheus and Loki data sources accept partial results, because Grafana shows their warnings. Tricord ignores that
+# header in the queries of Grafana's alert rules.
+#
 # The settings were checked against Grafana's source code, not against a running Grafana.
 apiVersion: 1
 datasources:
@@ -15,10 +18,12 @@ datasources:
     jsonData:
       # OpenTelemetry's default export interval. With Grafana's default of 15s, the rates of such metrics are empty.
       timeInterval: 60s
+      httpHeaderName1: X-Tricord-Partial-Response
       exemplarTraceIdDestinations:
         # Span metrics use traceID. OTLP metrics and most Prometheus clients use trace_id.
         - {name: traceID, datasourceUid: tricord-traces}
         - {name: trace_id, datasourceUid: tricord-traces}
+    secureJsonData: {httpHeaderValue1: allow}
 
   - name: Tricord logs
     uid: tricord-logs
@@ -28,6 +33,7 @@ datasources:
     jsonData:
       # The Prometheus data source lists the same rules, so Grafana would show every rule twice.
       manageAlerts: false
+      httpHeaderName1: X-Tricord-Partial-Response
       # Provisioning expands environment variables; $$ stands for a literal dollar sign.
       derivedFields:
         - name: Trace
@@ -40,6 +46,7 @@ datasources:
           matcherRegex: '[Tt]race[_.-]?[Ii][Dd]"?\s*[=:]\s*"?([0-9a-fA-F]{16,32})'
           datasourceUid: tricord-traces
           url: '$${__value.raw}'
+    secureJsonData: {httpHeaderValue1: allow}
 
   - name: Tricord traces
     uid: tricord-traces
@@ -73,5 +80,5 @@ datasources:
     type: prometheus
     access: proxy
     url: http://127.0.0.1:7300
-    jsonData: {httpHeaderName1: X-Scope-OrgID}
-    secureJsonData: {httpHeaderValue1: tricord}
+    jsonData: {httpHeaderName1: X-Scope-OrgID, httpHeaderName2: X-Tricord-Partial-Response}
+    secureJsonData: {httpHeaderValue1: tricord, httpHeaderValue2: allow}

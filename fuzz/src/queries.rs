@@ -168,6 +168,7 @@ fn fuzz_query_string(input: &[u8]) {
         origin: GrafanaOrigin::default(),
         precondition: Default::default(),
         has_no_store_header: false,
+        allows_partial: false,
         now_ms,
     });
 }

@@ -143,9 +143,9 @@ async fn a_cluster_completes_like_one_process_and_reports_missing_shards() -> Re
 }
 
 async fn check_partial_completion(proxy: &TestClient, path: &str) -> Result<()> {
-    let response = proxy.get(path, &[COMPLETE]).await?.success()?;
+    let response = proxy.get(path, &[COMPLETE, ("partial_response", "allow")]).await?.success()?;
     ensure!(response.headers.contains_key("x-tricord-missing-shards"), "{:?}", response.headers);
-    let denied = proxy.get(path, &[COMPLETE, ("partial_response", "deny")]).await?;
+    let denied = proxy.get(path, &[COMPLETE]).await?;
     ensure!(denied.status == 503, "{}", denied.status);
     Ok(())
 }

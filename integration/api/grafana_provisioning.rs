@@ -20,8 +20,9 @@ fn link_target<'a>(sources: &'a [Value], link: &Value, kind: &str) -> Result<&'a
 async fn get(client: &TestClient, source: &Value, path: &str, parameters: &[(&str, &str)]) -> Result<Value> {
     let prefix = source["url"].as_str().and_then(|url| url.strip_prefix("http://127.0.0.1:7300"));
     let path = format!("{}{path}", prefix.context("unexpected data source URL")?);
-    let tenant = source["secureJsonData"]["httpHeaderValue1"].as_str().unwrap_or("default");
-    client.clone().with_tenant(tenant).get_json(&path, parameters).await
+    let has_tenant = source["jsonData"]["httpHeaderName1"] == "X-Scope-OrgID";
+    let tenant = source["secureJsonData"]["httpHeaderValue1"].as_str().filter(|_| has_tenant);
+    client.clone().with_tenant(tenant.unwrap_or("default")).get_json(&path, parameters).await
 }
 
 /// Writes the trace [`TRACE_ID`], and a log record, an exemplar and a profile that refer to it.

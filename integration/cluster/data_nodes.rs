@@ -21,7 +21,10 @@ const TIMEOUT: Duration = Duration::from_secs(90);
 /// Not every shard is reported. If the first failed node left a shard's in-sync set before the second failure
 /// was detected, every later write needed the surviving node, so its replica cannot be stale.
 async fn check_stale_read(proxy: &TestClient, expected: usize) -> Result<()> {
-    let response = proxy.post_form("/api/v1/query", &[("query", "count(probe)")]).await?.success()?;
+    let response = proxy
+        .post_form("/api/v1/query", &[("query", "count(probe)"), ("partial_response", "allow")])
+        .await?
+        .success()?;
     let stale_shards = response.headers.get("x-tricord-behind-shards").cloned();
     let body = response.json()?;
     ensure!(body["data"]["result"][0]["value"][1] == expected.to_string().as_str(), "{body}");
@@ -42,14 +45,8 @@ async fn last_surviving_node_serves_queries_with_staleness_warning() -> Result<(
         cluster.process(node)?.signal(rustix::process::Signal::KILL)?;
     }
     eventually(TIMEOUT, || check_stale_read(&proxy, ORACLE_SERIES * 4)).await?;
-    let deny = [("query", "count(probe)"), ("partial_response", "deny")];
-    let denied = proxy.post_form("/api/v1/query", &deny).await?;
-    ensure!(
-        denied.status == 503,
-        "expected 503 with partial_response=deny, got {}: {}",
-        denied.status,
-        denied.text()
-    );
+    let denied = proxy.post_form("/api/v1/query", &[("query", "count(probe)")]).await?;
+    ensure!(denied.status == 503, "expected 503 by default, got {}: {}", denied.status, denied.text());
     let url = format!("http://{}", cluster.member("proxy-1")?.http);
     let query = ["query", "--url", &url, "count(probe)"];
     let error = run_tricord(&query)

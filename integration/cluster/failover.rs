@@ -71,14 +71,8 @@ async fn queries_report_missing_shards() -> Result<()> {
     );
     cluster.kill("querier-2").await?;
     eventually(TIMEOUT, || check_missing_shards_reported(proxy.clone())).await?;
-    let deny = [("query", "count(probe)"), ("partial_response", "deny")];
-    let denied = proxy.post_form("/api/v1/query", &deny).await?;
-    ensure!(
-        denied.status == 503,
-        "expected 503 with partial_response=deny, got {}: {}",
-        denied.status,
-        denied.text()
-    );
+    let denied = proxy.post_form("/api/v1/query", &[("query", "count(probe)")]).await?;
+    ensure!(denied.status == 503, "expected 503 by default, got {}: {}", denied.status, denied.text());
     let command = |extra_args: &[&str]| {
         let args = ["query", "--url", &proxy.url(""), "count(probe)"];
         Command::new(BINARY).args(args).args(extra_args).output()
@@ -92,7 +86,10 @@ async fn queries_report_missing_shards() -> Result<()> {
 }
 
 async fn check_missing_shards_reported(proxy: TestClient) -> Result<()> {
-    let response = proxy.post_form("/api/v1/query", &[("query", "count(probe)")]).await?.success()?;
+    let response = proxy
+        .post_form("/api/v1/query", &[("query", "count(probe)"), ("partial_response", "allow")])
+        .await?
+        .success()?;
     let header = response.headers.get("x-tricord-missing-shards").cloned();
     let body = response.json()?;
     let warning = body["warnings"][0].as_str().unwrap_or_default().to_owned();

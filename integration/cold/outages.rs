@@ -51,12 +51,15 @@ async fn object_storage_outage_affects_only_queries_of_old_data() -> Result<()> 
         let gap = describe_gap("shards 0-1", &old[0], &old[2]);
         check_gap_is_reported(&client, &old[2], &gap).await.with_context(|| format!("{effect:?}"))?;
         let (start, end) = ((old[0].day_ms() / 1_000).to_string(), (old[0].end_ms() / 1_000).to_string());
-        let parameters = [("q", "{}"), ("start", start.as_str()), ("end", end.as_str())];
+        let parameters =
+            [("q", "{}"), ("start", start.as_str()), ("end", end.as_str()), ("partial_response", "allow")];
         let search = client.get("/tempo/api/search", &parameters).await?.success()?;
         let warning =
             search.headers.get("x-tricord-warning").context("the search has no warning")?.to_str()?;
         ensure!(warning.contains("cold storage is unavailable"), "{warning}");
-        let lookup = client.get(&format!("/tempo/api/traces/{}", old[0].trace_id(1)), &[]).await?;
+        let lookup = client
+            .get(&format!("/tempo/api/traces/{}", old[0].trace_id(1)), &[("partial_response", "allow")])
+            .await?;
         ensure!(lookup.status >= 500 && lookup.text().contains("cold storage"), "{}", lookup.text());
     }
 
@@ -101,14 +104,15 @@ fn describe_gap(shards: &str, first: &TestBatch, last: &TestBatch) -> String {
     format!("cold storage is unavailable for {shards} between {from} and {until}")
 }
 
-/// Checks that a query over the three days up to `last` warns about `gap`, or fails if it denies partial responses.
+/// Checks that a query over the three days up to `last` fails with `gap`, or warns if it allows partial responses.
 async fn check_gap_is_reported(client: &TestClient, last: &TestBatch, gap: &str) -> Result<()> {
     let time = (last.end_ms() / 1_000).to_string();
     let mut parameters = vec![("query", "sum(sum_over_time(requests_total[69h]))"), ("time", time.as_str())];
-    let response = client.get_json("/api/v1/query", &parameters).await?;
-    ensure!(response["warnings"].to_string().contains(gap), "expected {gap:?}: {response}");
-    parameters.push(("partial_response", "deny"));
     let denied = client.get("/api/v1/query", &parameters).await?;
     ensure!(denied.status == 503 && denied.text().contains(gap), "{}: {}", denied.status, denied.text());
+
+    parameters.push(("partial_response", "allow"));
+    let response = client.get_json("/api/v1/query", &parameters).await?;
+    ensure!(response["warnings"].to_string().contains(gap), "expected {gap:?}: {response}");
     Ok(())
 }

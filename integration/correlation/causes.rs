@@ -262,12 +262,12 @@ async fn unavailable_shards_cause_a_warning_or_an_error() -> Result<()> {
 
     cluster.kill("querier-2").await?;
     eventually(START_TIMEOUT, || async {
-        let body = incident.request(&proxy, &[]).await?.success()?.json()?;
+        let body = incident.request(&proxy, &[("partial_response", "allow")]).await?.success()?.json()?;
         ensure!(body["warnings"].to_string().contains("no live replica"), "{body}");
         Ok(())
     })
     .await?;
-    let denied = incident.request(&proxy, &[("partial_response", "deny")]).await?;
+    let denied = incident.request(&proxy, &[]).await?;
     ensure!(denied.status == 503 && denied.text().contains("no live replica"), "{}", denied.text());
     Ok(())
 }

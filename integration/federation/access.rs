@@ -67,7 +67,10 @@ async fn tenants_reach_only_the_members_that_they_are_mapped_to() -> Result<()> 
     let unknown = client("bank").post("/api/v1/query?query=orders", &select_eu, "").await?;
     ensure!(unknown.status == 400 && unknown.text().contains("unknown cluster"), "{}", unknown.text());
 
-    let denied = client("denied").get("/api/v1/query", &[("query", "orders")]).await?.success()?;
+    let denied = client("denied")
+        .get("/api/v1/query", &[("query", "orders"), ("partial_response", "allow")])
+        .await?
+        .success()?;
     ensure!(header(&denied, "x-tricord-missing-clusters") == "other-tenant,write-token", "{}", denied.text());
     ensure!(member.client().post(FRAGMENT_PATH, &[], "").await?.status == 401);
     let log = entry.server.log();

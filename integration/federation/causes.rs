@@ -63,8 +63,11 @@ async fn failures_that_cross_clusters_have_one_cause() -> Result<()> {
     // Without the member, nothing shows whether its service has recovered.
     eu.kill().await?;
     let later = (onset_s + WINDOW_S + 240).to_string();
-    let partial =
-        client.post_form("/api/v1/incidents", &[("time", later.as_str())]).await?.success()?.json()?;
+    let partial = client
+        .post_form("/api/v1/incidents", &[("time", later.as_str()), ("partial_response", "allow")])
+        .await?
+        .success()?
+        .json()?;
     ensure!(partial["warnings"].to_string().contains("cluster eu is unavailable"), "{partial}");
     ensure!(!partial.to_string().contains(r#""recovered""#), "{partial}");
     Ok(())

@@ -58,16 +58,17 @@ async fn stopped_member_is_named_by_every_api() -> Result<()> {
         ensure!(header(&response, "x-tricord-missing-shards").is_empty(), "{path}: {:?}", response.headers);
         ensure!(!has_warning_in_body || response.text().contains(WARNING), "{path}: {}", response.text());
         ensure!(!response.text().contains(us.http()), "{path} reveals the address: {}", response.text());
-        let denied = client.get(path, &[parameter, ("partial_response", "deny")]).await?;
+        let denied = client.get(path, &[parameter]).await?;
         ensure!(denied.status == 503 && denied.text().contains(WARNING), "{path}: {}", denied.text());
     }
     let export = [("query", r#"{app="web"}"#), ("partial_response", "allow")];
     let trailer = client.get("/api/v1/logs/export", &export).await?.success()?.text();
     ensure!(trailer.contains(WARNING), "{trailer}");
-    let absent = client.get("/api/v1/query", &[("query", "absent(refunds)")]).await?;
+    let absent =
+        client.get("/api/v1/query", &[("query", "absent(refunds)"), ("partial_response", "allow")]).await?;
     ensure!(absent.status == 503 && absent.text().contains(WARNING), "{}", absent.text());
     // The trace may exist in the missing member, so the response is not a 404.
-    let lookup = client.get("/tempo/api/v2/traces/01", &[]).await?;
+    let lookup = client.get("/tempo/api/v2/traces/01", &[("partial_response", "allow")]).await?;
     ensure!(lookup.status == 503 && lookup.text().contains(WARNING), "{}", lookup.text());
 
     for (path, parameters) in [
@@ -76,7 +77,7 @@ async fn stopped_member_is_named_by_every_api() -> Result<()> {
         ("/loki/api/v1/query_range", [("query", r#"{app="web", __cluster__!="us"}"#), ("clusters", "")]),
         ("/tempo/api/search", [("q", r#"{ resource.__cluster__ = "eu" }"#), ("clusters", "")]),
     ] {
-        client.get(path, &[parameters[0], parameters[1], ("partial_response", "deny")]).await?.success()?;
+        client.get(path, &parameters).await?.success()?;
     }
     let metrics = client.metrics_text().await?;
     let counter = r#"tricord_proxy_federation_requests_total{member="us",outcome="unavailable"}"#;
@@ -100,7 +101,10 @@ async fn hanging_member_is_named_and_then_skipped() -> Result<()> {
     us.process().pause()?;
 
     let check_named = || async {
-        let response = client.get("/api/v1/query", &[("query", "sum(orders)")]).await?.success()?;
+        let response = client
+            .get("/api/v1/query", &[("query", "sum(orders)"), ("partial_response", "allow")])
+            .await?
+            .success()?;
         let body = response.json()?;
         ensure!(body["warnings"][0] == WARNING && body["data"]["result"][0]["value"][1] == "1", "{body}");
         ensure!(header(&response, MISSING_HEADER) == "us", "{:?}", response.headers);

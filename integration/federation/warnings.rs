@@ -1,5 +1,5 @@
-//! Every API that omits a member reports it. The route table provides the HTTP routes, so a new route fails
-//! this test until it warns or is listed as an exception.
+//! Every API fails without a member, or reports it if partial results are allowed. The route table provides the HTTP routes,
+//! so a new route fails this test until it does that or is listed as an exception.
 
 use anyhow::{Result, ensure};
 use reqwest::Method;
@@ -38,7 +38,12 @@ const SKIPPED_ROUTES: &str = "FORMAT_QUERY PARSE_QUERY WAL_REPLAY BUILD_INFO RUN
     GET_SNAPSHOT LIST_TAG_TABLES GET_TAG_TABLE TAIL TAIL_LOGS GET_INCIDENT LIST_SLOS GET_SLO LIST_DISABLED_CHECKS";
 
 /// Sends a valid request to a route.
-async fn send_request(client: &TestClient, group: &str, entry: &RouteEntry) -> Result<HttpResponse> {
+async fn send_request(
+    client: &TestClient,
+    group: &str,
+    entry: &RouteEntry,
+    allows_partial: bool,
+) -> Result<HttpResponse> {
     let start = format_timestamp(now_ms() - 600_000);
     let end = format_timestamp(now_ms());
     let profiles = format!("{}{{service_name=\"web\"}}", TestProfile::CPU);
@@ -72,7 +77,9 @@ async fn send_request(client: &TestClient, group: &str, entry: &RouteEntry) -> R
         (_, "SOURCE_LINKS") => vec![("query", profiles.as_str())],
         _ => vec![("service", "web")],
     };
-    parameters.push(("partial_response", "allow"));
+    if allows_partial {
+        parameters.push(("partial_response", "allow"));
+    }
     if entry.name == "EXPLAIN" {
         parameters.push(("analyze", "true"));
     }
@@ -108,27 +115,32 @@ async fn check_routes(client: &TestClient) -> Result<()> {
                 continue;
             }
 
-            let response = send_request(client, group.name, entry).await?;
-            if !reports_member(group.name, entry.name, &response) {
-                failures.push(format!(
-                    "{} {}: {} {}",
-                    group.name,
-                    entry.name,
-                    response.status,
-                    response.text()
-                ));
+            for allows_partial in [false, true] {
+                let response = send_request(client, group.name, entry, allows_partial).await?;
+                let is_reported = match allows_partial {
+                    true => reports_member(group.name, entry.name, &response),
+                    false => response.status == 503 && response.text().contains(MISSING_WARNING),
+                };
+                if !is_reported {
+                    let route = format!("{} {}", group.name, entry.name);
+                    failures.push(format!(
+                        "{route}, {allows_partial}: {} {}",
+                        response.status,
+                        response.text()
+                    ));
+                }
             }
         }
     }
-    ensure!(failures.is_empty(), "routes without a warning:\n{}", failures.join("\n"));
+    ensure!(failures.is_empty(), "routes without an error or a warning:\n{}", failures.join("\n"));
     Ok(())
 }
 
-/// Checks that a missing member fails the queries that cannot warn, unless they exclude it.
+/// Checks that a missing member fails a query by default, unless the query excludes it.
 async fn check_sql(client: &TestClient) -> Result<()> {
     let count = "SELECT count(*) FROM spans";
     for (query, option, status) in [
-        (count, ("partial_response", "deny"), 503),
+        (count, ("format", "json"), 503),
         (count, ("format", "csv"), 503),
         ("SELECT count(*) FROM spans WHERE resource->>'__cluster__' <> 'us'", ("format", "csv"), 200),
         ("SELECT 1", ("format", "csv"), 200),

@@ -149,7 +149,7 @@ async fn results_name_missing_shards() -> Result<()> {
     let mut cluster = LocalCluster::start(BINARY, &topology).await?;
     let client = McpClient::new(cluster.proxy()?, &[]);
     // Tempo's responses report missing shards only in a header.
-    let search = json!({"language": "traceql", "query": "{}"});
+    let search = json!({"language": "traceql", "query": "{}", "allow_partial": true});
     assert_eq!(client.call("query", search.clone()).await?.get("missing_shards"), None);
     let node =
         cluster.members().find(|member| member.role == "querier").context("no data node")?.name.clone();
@@ -159,5 +159,9 @@ async fn results_name_missing_shards() -> Result<()> {
         ensure!(result["missing_shards"].is_string(), "{result}");
         Ok(())
     })
-    .await
+    .await?;
+
+    let denied = client.call_failing("query", json!({"language": "traceql", "query": "{}"})).await?;
+    ensure!(denied["error"].to_string().contains("no live replica"), "{denied}");
+    Ok(())
 }

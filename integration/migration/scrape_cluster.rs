@@ -207,9 +207,9 @@ async fn ingesters_share_targets_and_take_over_without_stale_markers() -> Result
     let killed_ms = now_ms();
     cluster.kill("ingester-1").await?;
     // The lease outlives the process by at least three seconds.
-    let partial = get_json(&proxy, "/api/v1/targets", &[]).await?;
+    let partial = get_json(&proxy, "/api/v1/targets", &[("partial_response", "allow")]).await?;
     ensure!(partial["warnings"].to_string().contains(&addresses[0]), "{}", partial["warnings"]);
-    ensure!(proxy.get("/api/v1/targets", &[("partial_response", "deny")]).await?.status == 503);
+    ensure!(proxy.get("/api/v1/targets", &[]).await?.status == 503);
     check_samples(&proxy, killed_ms, killed_ms + INTERVAL_MS, 1).await?;
 
     // Neither a join nor a graceful stop loses a scrape.

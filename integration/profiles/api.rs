@@ -350,7 +350,7 @@ async fn query_apis_return_the_uploaded_profiles() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn missing_shard_is_a_warning_in_the_native_api_and_an_error_in_the_pyroscope_api() -> Result<()> {
+async fn missing_shard_is_an_error_unless_the_native_api_may_warn() -> Result<()> {
     let mut topology = ClusterTopology {
         metadata: 1,
         data_nodes: 2,
@@ -367,12 +367,13 @@ async fn missing_shard_is_a_warning_in_the_native_api_and_an_error_in_the_pyrosc
 
     let path = "/api/v1/profiles/flamegraph";
     eventually(Duration::from_secs(30), || async move {
-        let partial = fixture.client.get(path, &[("query", CART)]).await?.success()?;
+        let partial =
+            fixture.client.get(path, &[("query", CART), ("partial_response", "allow")]).await?.success()?;
         ensure!(partial.json()?["warnings"][0].is_string(), "{}", partial.text());
         Ok(())
     })
     .await?;
-    assert_eq!(fixture.client.get(path, &[("query", CART), ("partial_response", "deny")]).await?.status, 503);
+    assert_eq!(fixture.client.get(path, &[("query", CART)]).await?.status, 503);
     assert_eq!(fixture.client.get("/pyroscope/render", &[("query", CART)]).await?.status, 503);
     let response = fixture.call("SelectMergeStacktraces", &[PROTO], fixture.proto_request(3)).await?;
     ensure!(response.status == 503 && response.json()?["code"] == "unavailable", "{}", response.text());

@@ -34,7 +34,8 @@ async fn repeat_query(
     is_done: &AtomicBool,
 ) -> Result<()> {
     while !is_done.load(Ordering::Relaxed) {
-        let response = send_query(proxy, query, &[("pushdown", pushdown)]).await?;
+        let response =
+            send_query(proxy, query, &[("pushdown", pushdown), ("partial_response", "allow")]).await?;
         let body = response.json()?;
         if response.status == 200 {
             let count = body["data"]["rows"][0][0].as_u64();
@@ -64,10 +65,10 @@ async fn check_complete(proxy: &TestClient) -> Result<()> {
 }
 
 async fn check_gap_is_reported(proxy: &TestClient) -> Result<()> {
-    let body = send_query(proxy, COUNT, &[]).await?.success()?.json()?;
+    let body = send_query(proxy, COUNT, &[("partial_response", "allow")]).await?.success()?.json()?;
     let count = body["data"]["rows"][0][0].as_u64().unwrap_or_default();
     ensure!((1..LINES as u64).contains(&count) && names_shards(&body["warnings"]), "{body}");
-    for parameter in [("format", "csv"), ("partial_response", "deny")] {
+    for parameter in [("format", "csv"), ("format", "json")] {
         let response = send_query(proxy, COUNT, &[parameter]).await?;
         let text = response.text();
         ensure!(

@@ -184,7 +184,7 @@ async fn serves_results_in_every_format() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn only_json_is_partial_by_default() -> Result<()> {
+async fn partial_result_must_be_allowed() -> Result<()> {
     const COUNT: &str = "SELECT count(*) FROM spans";
     let topology =
         ClusterTopology { metadata: 1, data_nodes: 2, replicas: 1, min_insync: 1, ..Default::default() };
@@ -195,7 +195,7 @@ async fn only_json_is_partial_by_default() -> Result<()> {
     cluster.kill(&node).await?;
     eventually(START_TIMEOUT, || async {
         let (json, csv, allowed) = tokio::try_join!(
-            send_query(&client, COUNT, &[]),
+            send_query(&client, COUNT, &[("partial_response", "allow")]),
             send_query(&client, COUNT, &[("format", "csv")]),
             send_query(&client, COUNT, &[("format", "csv"), ("partial_response", "allow")]),
         )?;

@@ -177,12 +177,12 @@ async fn corruption_is_reported_and_fenced() -> Result<()> {
         parameters.extend(extra);
         client.get("/api/v1/query", &parameters).await
     };
-    let response = count_at(old_ms, &[]).await?;
+    let response = count_at(old_ms, &[("partial_response", "allow")]).await?;
     let body: Value = response.json()?;
     // Shards share the blocks of a small SST file, so the number of affected shards varies.
     let warning = "corrupt on";
     ensure!(response.status == 200 && body["warnings"].to_string().contains(warning), "{body}");
-    let denied = count_at(old_ms, &[("partial_response", "deny")]).await?;
+    let denied = count_at(old_ms, &[]).await?;
     ensure!(denied.status == 503 && denied.text().contains(warning), "{}", denied.text());
     let intact: Value = count_at(now_ms, &[]).await?.json()?;
     ensure!(intact.get("warnings").is_none() && intact["data"]["result"][0]["value"][1] == "200", "{intact}");

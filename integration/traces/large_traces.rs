@@ -208,7 +208,7 @@ async fn oversized_trace_is_truncated_with_a_warning() -> Result<()> {
         (format!("/jaeger/api/v3/traces/{TRACE_ID}"), "", "\"startTimeUnixNano\""),
         (format!("/api/v1/traces/{TRACE_ID}/analysis"), "/warnings/0", ""),
     ] {
-        let (response, _) = measure_request(&mut tricord, &path, &[]).await?;
+        let (response, _) = measure_request(&mut tricord, &path, &[("partial_response", "allow")]).await?;
         let (response, body) = (response.clone().success()?, response.json()?);
         if !pointer.is_empty() {
             let warning = body
@@ -232,7 +232,7 @@ async fn oversized_trace_is_truncated_with_a_warning() -> Result<()> {
                 "{path}: {found} spans, but the first API returned {first_count:?}"
             );
         }
-        let denied = client.get(&path, &[("partial_response", "deny")]).await?;
+        let denied = client.get(&path, &[]).await?;
         ensure!((400..500).contains(&denied.status), "{path}: {}", denied.status);
     }
     Ok(())

@@ -164,7 +164,8 @@ async fn prometheus_members_are_added_up_and_named_when_stopped() -> Result<()> 
     drop(servers.pop());
     let time = (base_s + 10).to_string();
     for entry_point in &entry_points {
-        let params = [("query", "count(requests_total)"), ("time", time.as_str())];
+        let params =
+            [("query", "count(requests_total)"), ("time", time.as_str()), ("partial_response", "allow")];
         let response = entry_point.client().get("/api/v1/query", &params).await?.success()?;
         let body = response.json()?;
         ensure!(

@@ -29,12 +29,13 @@ pub(crate) struct ApiWarnings {
 /// Sends the requests of one tool call.
 pub(crate) struct ApiSession {
     backend: Arc<dyn ApiBackend>,
+    allows_partial: bool,
     warnings: Mutex<ApiWarnings>,
 }
 
 impl ApiSession {
-    pub(crate) fn new(backend: Arc<dyn ApiBackend>) -> Self {
-        Self { backend, warnings: Mutex::default() }
+    pub(crate) fn new(backend: Arc<dyn ApiBackend>, allows_partial: bool) -> Self {
+        Self { backend, allows_partial, warnings: Mutex::default() }
     }
 
     /// Returns the `data` of a successful response.
@@ -55,6 +56,7 @@ impl ApiSession {
             )));
         }
 
+        let target = if self.allows_partial { target.param("partial_response", "allow") } else { target };
         let response = self.backend.get(target.as_str()).await?;
         let status = response.status;
         if !status.is_success() {

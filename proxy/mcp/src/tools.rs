@@ -49,6 +49,7 @@ const MAX_BYTES: Parameter = Parameter::new(
     ParameterType::Count(MIN_RESULT_BYTES, MAX_RESULT_BYTES),
     "Result size limit. Default 8192",
 );
+const ALLOW_PARTIAL: Parameter = Parameter::new("allow_partial", ParameterType::Flag, "");
 const START: Parameter = Parameter::text("start", "now-1h (default), RFC 3339 or Unix time");
 const END: Parameter = Parameter::text("end", "Default now");
 const ENVIRONMENT: Parameter = Parameter::text("environment", "Deployment environment, if there are several");
@@ -61,7 +62,7 @@ type ToolFn = for<'a> fn(&'a Arguments, &'a ApiSession) -> BoxFuture<'a, Result<
 pub(crate) struct ToolDefinition {
     name: &'static str,
     description: &'static str,
-    /// The parameters other than `max_bytes`, which every tool has.
+    /// The parameters other than `max_bytes` and `allow_partial`, which every tool has.
     parameters: &'static [Parameter],
     /// Valid arguments as JSON, for error results. A tool with a `language` has one example per language.
     examples: &'static [&'static str],
@@ -87,7 +88,7 @@ impl ToolDefinition {
         ui: &UiAddress,
     ) -> Result<String, Error> {
         let arguments = Arguments::parse(&self.all_parameters(), given, now_ms())?;
-        let api = ApiSession::new(backend);
+        let api = ApiSession::new(backend, arguments.flag("allow_partial"));
         let output = (self.run)(&arguments, &api).await?;
         Ok(output.render(
             api.into_warnings(),
@@ -111,7 +112,7 @@ impl ToolDefinition {
     }
 
     fn all_parameters(&self) -> Vec<Parameter> {
-        self.parameters.iter().copied().chain([MAX_BYTES]).collect()
+        self.parameters.iter().copied().chain([MAX_BYTES, ALLOW_PARTIAL]).collect()
     }
 
     fn parsed_examples(&self) -> Vec<Value> {

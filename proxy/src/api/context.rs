@@ -5,6 +5,7 @@ use axum::extract::{FromRequest, Request};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, Method};
 use axum::response::Response;
+use tricord_api::client::PARTIAL_RESPONSE_HEADER;
 use tricord_auth::{Route, RouteOption, audit_detail};
 use tricord_federation::CLUSTERS_HEADER;
 use tricord_metadata_client::Precondition;
@@ -34,6 +35,8 @@ pub struct RequestContext {
     pub precondition: Precondition,
     /// Whether the `Cache-Control` header forbids a cached result.
     pub has_no_store_header: bool,
+    /// Whether the client accepts a partial result with warnings.
+    pub allows_partial: bool,
     /// The time of the request, in Unix milliseconds.
     pub now_ms: i64,
 }
@@ -113,11 +116,23 @@ fn audit_parameters(parts: &Parts, params: &RequestParams) {
     }
 }
 
-/// Values of `partial_response` that allow a partial result with warnings. The numbers and booleans are for
-/// Thanos compatibility.
-const ALLOW_PARTIAL: [&str; 4] = ["", "allow", "true", "1"];
-/// Values of `partial_response` that turn a partial result into an error.
-const DENY_PARTIAL: [&str; 3] = ["deny", "false", "0"];
+/// Grafana sets this header when it evaluates an alert rule, whose warnings it does not show.
+const GRAFANA_ALERT_HEADER: &str = "fromalert";
+
+/// Returns whether the parameter `partial_response`, or else its header, allows a partial result with warnings.
+fn allows_partial(params: &RequestParams, headers: &HeaderMap) -> Result<bool, Error> {
+    let value = match params.get("partial_response") {
+        "" if !headers.contains_key(GRAFANA_ALERT_HEADER) => header_text(headers, PARTIAL_RESPONSE_HEADER),
+        value => value,
+    };
+
+    // The numbers and booleans are for Thanos compatibility.
+    match value {
+        "allow" | "true" | "1" => Ok(true),
+        "" | "deny" | "false" | "0" => Ok(false),
+        _ => Err(Error::BadData(format!("invalid partial_response {value:?}: use allow or deny"))),
+    }
+}
 
 impl RequestContext {
     /// Parses a request without looking up the snapshot that it names. It is public for fuzzing.
@@ -142,14 +157,9 @@ impl RequestContext {
             None => RequestParams::parse(&[query_string]),
         };
         let params = with_clusters_header(params, &parts.headers);
-        // Reject unknown values instead of defaulting to "allow", so that a typo cannot silently permit
-        // partial results.
-        let partial = params.get("partial_response");
-        if !ALLOW_PARTIAL.contains(&partial) && !DENY_PARTIAL.contains(&partial) {
-            return Err(Error::BadData(format!("invalid partial_response {partial:?}: use allow or deny")));
-        }
         Ok(Self {
             tenants,
+            allows_partial: allows_partial(&params, &parts.headers)?,
             params,
             origin: GrafanaOrigin::from_headers(&parts.headers),
             precondition: Precondition::from_if_match(parts.headers.get_all("if-match")),
@@ -179,7 +189,7 @@ impl RequestContext {
     /// Creates a context from headers and decoded parameters.
     ///
     /// # Errors
-    /// [`Error::BadData`] if a tenant name is invalid.
+    /// [`Error::BadData`] if a tenant name or `partial_response` is invalid.
     pub(crate) fn from_headers_and_params(
         headers: &HeaderMap,
         params: Vec<(String, String)>,
@@ -188,6 +198,7 @@ impl RequestContext {
         let params = with_clusters_header(params, headers);
         Ok(Self {
             tenants,
+            allows_partial: allows_partial(&params, headers)?,
             params,
             origin: GrafanaOrigin::from_headers(headers),
             precondition: Precondition::from_if_match(headers.get_all("if-match")),
@@ -215,7 +226,7 @@ impl RequestContext {
 
     /// Returns whether missing shards must fail the request.
     pub(crate) fn denies_partial(&self) -> bool {
-        DENY_PARTIAL.contains(&self.params.get("partial_response"))
+        !self.allows_partial
     }
 }
 

@@ -57,8 +57,8 @@ async fn scrape_pools(
     Ok(reply)
 }
 
-/// Collects the targets of the request's tenants. A missing scraper is a warning, or an error if the request
-/// denies partial responses.
+/// Collects the targets of the request's tenants. A missing scraper is an error, or a warning if the request
+/// allows partial responses.
 async fn collect(
     collector: &TargetCollector,
     context: &RequestContext,

@@ -38,19 +38,39 @@ async fn missing_shard_is_reported_and_fails_absent() {
     let cluster = FakeCluster::new(&example_series(), 3, 3, 1);
     inject_errors(&cluster, 1, ErrorKind::Unavailable, 100_000);
     let warning = "partial result: shard 1 has no live replica";
-    let (status, body) = cluster.get("/api/v1/query?query=up&time=400").await;
+    let (status, body) = cluster.get("/api/v1/query?query=up&time=400&partial_response=allow").await;
     assert_eq!((status, &body["warnings"]), (StatusCode::OK, &json!([warning])));
-    let (status, body) = cluster.get("/api/v1/query?query=up&time=400&partial_response=deny").await;
+    let (status, body) = cluster.get("/api/v1/query?query=up&time=400").await;
     assert_eq!((status, &body["error"]), (StatusCode::SERVICE_UNAVAILABLE, &json!(warning)));
     for query in
         ["absent(nothing)", "absent_over_time(nothing[1m])", "absent(sum(nothing))", "sum(absent(nothing))"]
     {
-        let (status, body) =
-            cluster.get(&format!("/api/v1/query?time=400&query={}", url_encode(query))).await;
+        let (status, body) = cluster
+            .get(&format!("/api/v1/query?time=400&partial_response=allow&query={}", url_encode(query)))
+            .await;
         assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE, "{query}: {body}");
     }
-    let (status, body) = cluster.get("/api/v1/labels").await;
+    let (status, body) = cluster.get("/api/v1/labels?partial_response=allow").await;
     assert_eq!((status, &body["warnings"]), (StatusCode::OK, &json!([warning])));
+}
+
+#[tokio::test]
+async fn header_allows_partial_results_unless_parameter_or_grafana_alert_denies_them() {
+    let cluster = FakeCluster::new(&example_series(), 1, 1, 1);
+    cluster.nodes[0].corrupt_shards.lock().push(ShardId(0));
+
+    for (value, parameter, other_header, expected) in [
+        ("allow", "", "X-Other", StatusCode::OK),
+        ("allow", "&partial_response=deny", "X-Other", StatusCode::SERVICE_UNAVAILABLE),
+        ("allow", "", "FromAlert", StatusCode::SERVICE_UNAVAILABLE),
+        ("always", "", "X-Other", StatusCode::BAD_REQUEST),
+    ] {
+        let request = axum::http::Request::get(format!("/api/v1/query?query=up&time=400{parameter}"))
+            .header("X-Tricord-Partial-Response", value)
+            .header(other_header, "true");
+        let (status, _, _) = cluster.send(request.body(axum::body::Body::empty()).unwrap()).await;
+        assert_eq!(status, expected, "{value} {parameter} {other_header}");
+    }
 }
 
 #[tokio::test]
@@ -91,13 +111,13 @@ async fn shard_corrupt_on_all_replicas_gives_partial_result() {
     let shard = *shards.iter().find(|(_, storage)| has_up(storage)).unwrap().0;
     cluster.nodes.iter().for_each(|node| node.corrupt_shards.lock().push(shard));
     let warning = format!("partial result: shard {shard} is corrupt on all live replicas");
-    let (status, body) = cluster.get("/api/v1/query?query=count(up)&time=400").await;
+    let (status, body) = cluster.get("/api/v1/query?query=count(up)&time=400&partial_response=allow").await;
     assert_eq!((status, &body["warnings"]), (StatusCode::OK, &json!([warning])), "{body}");
     let count = |body: &serde_json::Value| -> u32 {
         body["data"]["result"][0]["value"][1].as_str().unwrap().parse().unwrap()
     };
     assert!(count(&body) > 0 && count(&body) < count(&complete), "{body} {complete}");
-    let (status, body) = cluster.get("/api/v1/query?query=up&time=400&partial_response=deny").await;
+    let (status, body) = cluster.get("/api/v1/query?query=up&time=400").await;
     assert_eq!((status, &body["error"]), (StatusCode::SERVICE_UNAVAILABLE, &json!(warning)));
     // If only one replica is corrupt, the other replica serves the shard.
     cluster.nodes[1].corrupt_shards.lock().clear();
@@ -118,16 +138,17 @@ async fn last_replica_serves_with_staleness_warning() {
     cluster.nodes[1..].iter().for_each(|node| node.hangs.store(true, Ordering::Relaxed));
     let warning =
         "partial result: shards 0-2 may be missing the newest writes because too few replicas are live";
-    let (status, body) = cluster.get("/api/v1/query?query=count(up)&time=400").await;
+    let (status, body) = cluster.get("/api/v1/query?query=count(up)&time=400&partial_response=allow").await;
     assert_eq!((status, &body["warnings"]), (StatusCode::OK, &json!([warning])), "{body}");
     assert_eq!(body["data"], complete["data"]);
-    let (status, body) = cluster.get("/api/v1/query?query=up&time=400&partial_response=deny").await;
+    let (status, body) = cluster.get("/api/v1/query?query=up&time=400").await;
     assert_eq!((status, &body["error"]), (StatusCode::SERVICE_UNAVAILABLE, &json!(warning)));
-    let (status, body) = cluster.get("/api/v1/query?query=absent(nothing)&time=400").await;
+    let (status, body) =
+        cluster.get("/api/v1/query?query=absent(nothing)&time=400&partial_response=allow").await;
     assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE, "absent() must fail on possibly stale data: {body}");
     // A shard that is corrupt on the last replica is missing entirely.
     cluster.nodes[0].corrupt_shards.lock().push(ShardId(1));
-    let (status, body) = cluster.get("/api/v1/query?query=up&time=400").await;
+    let (status, body) = cluster.get("/api/v1/query?query=up&time=400&partial_response=allow").await;
     let warnings = body["warnings"][0].as_str().unwrap();
     assert!(status == StatusCode::OK && warnings.contains("shard 1 is corrupt"), "{body}");
     assert!(warnings.contains("shards 0, 2 may be missing the newest writes"), "{body}");
@@ -178,7 +199,7 @@ async fn reads_cold_data_from_a_replica_that_reaches_the_bucket() {
         cluster.nodes[..faulty_nodes]
             .iter()
             .for_each(|node| node.lacks_cold_data.store(true, Ordering::Relaxed));
-        let (_, body) = cluster.get("/api/v1/query?query=count(up)&time=400").await;
+        let (_, body) = cluster.get("/api/v1/query?query=count(up)&time=400&partial_response=allow").await;
 
         assert_eq!(body["data"]["result"][0]["value"][1], json!("12"));
         assert_eq!(body.get("warnings").is_some(), is_partial, "{body}");

@@ -50,7 +50,12 @@ async fn trailers_report_stale_shards_and_errors() {
     map.nodes.iter_mut().filter(|node| node.id != NodeId(1)).for_each(|node| node.alive = false);
     assert!(cluster.handle.set_map(map));
     cluster.nodes[0].lease_expired.store(true, Ordering::Relaxed);
-    let (bytes, trailers) = read_response(send(&cluster, search_request("{}")).await).await;
+    let (_, trailers) = read_response(send(&cluster, search_request("{}")).await).await;
+    assert_eq!(trailers["grpc-status"], "14");
+
+    let mut partial = search_request("{}");
+    partial.headers_mut().insert("x-tricord-partial-response", "allow".parse().unwrap());
+    let (bytes, trailers) = read_response(send(&cluster, partial).await).await;
     assert!(bytes > 0 && trailers["grpc-status"] == "0", "{trailers:?}");
     assert_eq!(trailers["x-tricord-behind-shards"], "0");
 

@@ -42,7 +42,11 @@ async fn all_trace_endpoints_report_stale_shards() {
         "/jaeger/api/v3/trace-summaries",
         "/api/v1/traces/1/analysis",
     ] {
-        let (status, headers, body) = cluster.send(Request::get(path).body(Body::empty()).unwrap()).await;
+        let (status, _, _) = cluster.send(Request::get(path).body(Body::empty()).unwrap()).await;
+        assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE, "{path}");
+
+        let request = Request::get(path).header("X-Tricord-Partial-Response", "allow");
+        let (status, headers, body) = cluster.send(request.body(Body::empty()).unwrap()).await;
         let body: Value = serde_json::from_slice(&body).unwrap();
         assert_eq!(status, StatusCode::OK, "{path}: {body}");
         assert_eq!(

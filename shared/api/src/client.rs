@@ -18,6 +18,9 @@ pub use response::{MissingData, ResponseOutcome, decode, decode_data, error_mess
 
 use crate::parameters::{InvalidParameter, ParameterValue};
 
+/// The request header that is equivalent to the parameter `partial_response`.
+pub const PARTIAL_RESPONSE_HEADER: &str = "x-tricord-partial-response";
+
 /// The names and values of labels or annotations.
 pub type LabelMap = std::collections::BTreeMap<String, String>;
 

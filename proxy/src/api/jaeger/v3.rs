@@ -291,6 +291,7 @@ mod tests {
             origin: GrafanaOrigin::default(),
             precondition: Default::default(),
             has_no_store_header: false,
+            allows_partial: false,
             now_ms: 0,
         };
         match parse_search(&context)? {

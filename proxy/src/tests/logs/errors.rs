@@ -71,7 +71,8 @@ async fn reports_missing_shards_or_fails_if_partial_results_are_denied() {
         format!("patterns?query={log_query}&start=0&end=200"),
         format!("explain?query={log_query}&start=0&end=200"),
     ] {
-        let (status, headers, text) = loki_get(&cluster, &format!("/api/v1/{path}")).await;
+        let (status, headers, text) =
+            loki_get(&cluster, &format!("/api/v1/{path}&partial_response=allow")).await;
         assert_eq!(status, StatusCode::OK, "{path}: {text}");
         assert_eq!(
             headers.get("x-tricord-missing-shards").map(|shards| shards.as_bytes()),
@@ -80,14 +81,15 @@ async fn reports_missing_shards_or_fails_if_partial_results_are_denied() {
         );
         let body: Value = serde_json::from_str(&text).unwrap();
         assert_eq!(body["warnings"], json!(["partial result: shard 1 has no live replica"]), "{path}");
-        let (status, _, text) = loki_get(&cluster, &format!("/api/v1/{path}&partial_response=deny")).await;
+        let (status, _, text) = loki_get(&cluster, &format!("/api/v1/{path}")).await;
         assert!(
             status == StatusCode::SERVICE_UNAVAILABLE && text.contains("shard 1"),
             "{path}: {status}: {text}"
         );
     }
     let absent = url_encode("absent_over_time({app=\"none\"}[1m])");
-    let (status, _, text) = loki_get(&cluster, &format!("/api/v1/query?query={absent}&time=200")).await;
+    let (status, _, text) =
+        loki_get(&cluster, &format!("/api/v1/query?query={absent}&time=200&partial_response=allow")).await;
     assert!(
         status == StatusCode::SERVICE_UNAVAILABLE && text.contains("cannot evaluate absent_over_time()"),
         "{status}: {text}"

@@ -122,7 +122,8 @@ async fn http_tail_reports_missing_shard_until_it_recovers() {
     let cluster = cluster_with_streams(&example_streams(), (2, 2, 1), Config::default());
     *cluster.nodes[1].injected_errors.lock() =
         vec![WireError::new(ErrorKind::Unavailable, "it is gone"); 10_000];
-    let request = Request::get(format!("/api/v1/logs/tail?query={}", url_encode("{app=\"x\"}")));
+    let request =
+        Request::get(format!("/api/v1/logs/tail?query={}&partial_response=allow", url_encode("{app=\"x\"}")));
     let response = cluster.router().oneshot(request.body(Body::empty()).unwrap()).await.unwrap();
     let mut chunks = response.into_body().into_data_stream();
     for warning in [json!("partial result: shard 1 has no live replica"), Value::Null] {

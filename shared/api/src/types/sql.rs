@@ -23,7 +23,7 @@ parameters! {
         pub pushdown: Option<bool>,
         /// Whether CSV text that a spreadsheet would evaluate gets a leading apostrophe. Defaults to true.
         pub escape_formulas: Option<bool>,
-        /// `allow` or `deny`. Only `json` allows a partial result by default.
+        /// `deny` (the default) or `allow`.
         pub partial_response: String,
     }
 }

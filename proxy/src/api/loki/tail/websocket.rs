@@ -46,8 +46,12 @@ async fn run(mut poller: TailPoller, socket: &mut WebSocket, encoding: EncodingF
     let mut reported_warning: Option<String> = None;
     loop {
         let lines = poller.poll().await;
-        if reported_warning.as_deref() != poller.warning() {
-            reported_warning = poller.warning().map(str::to_owned);
+        let warning = match &lines {
+            Err(error) if error.retryable() => Some(error.to_string()),
+            _ => poller.warning().map(str::to_owned),
+        };
+        if reported_warning != warning {
+            reported_warning = warning;
             let message = serde_json::json!({ "streams": [], "warnings": reported_warning.as_slice() });
             if !send(socket, Message::text(message.to_string())).await {
                 return;

@@ -6,8 +6,6 @@ use tricord_proxy_sql::SqlQuery;
 use tricord_proxy_sql::datafusion::common::ScalarValue;
 use tricord_proxy_sql::output::OutputFormat;
 
-use crate::api::context::RequestContext;
-
 /// Maximum number of `param_NAME` parameters.
 const MAX_BOUND_PARAMETERS: usize = 1000;
 
@@ -18,11 +16,10 @@ pub(super) struct SqlRequest {
     pub(super) max_rows: usize,
     /// Whether the query is only planned.
     pub(super) is_validation: bool,
-    pub(super) allows_partial: bool,
 }
 
 impl SqlRequest {
-    pub(super) fn parse(context: &RequestContext, params: SqlParams) -> Result<Self, Error> {
+    pub(super) fn parse(params: SqlParams) -> Result<Self, Error> {
         let escape_formulas = params.escape_formulas.unwrap_or(true);
         let format = match params.format.as_str() {
             "" | "json" => OutputFormat::Json,
@@ -41,13 +38,8 @@ impl SqlRequest {
             0 => usize::MAX,
             limit => usize::try_from(limit).unwrap_or(usize::MAX),
         };
-        // Only JSON has a field for the warning about missing shards, so the other formats must opt in.
-        let allows_partial = match params.partial_response.as_str() {
-            "" => format == OutputFormat::Json,
-            _ => !context.denies_partial(),
-        };
         let is_validation = params.validate.unwrap_or(false);
-        Ok(Self { query: parse_query(params)?, format, max_rows, is_validation, allows_partial })
+        Ok(Self { query: parse_query(params)?, format, max_rows, is_validation })
     }
 }
 

@@ -84,6 +84,8 @@ export async function sendRequest(request: ApiRequest, options: RequestOptions):
     ...(credentials && { Authorization: credentials }),
     ...(options.tenant && { "X-Scope-OrgID": options.tenant }),
     ...(clusters && { "X-Tricord-Clusters": clusters }),
+    // Screens show the warnings of what they read. A change must not rest on incomplete data.
+    ...(!request.method && { "X-Tricord-Partial-Response": "allow" }),
   };
   if (Object.values(headers).some((value) => /[^ -~]/.test(value))) {
     throw new ApiError(

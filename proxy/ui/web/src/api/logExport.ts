@@ -34,7 +34,7 @@ export function nanosParams({ startMs, endMs }: TimeRange): { start: string; end
 export function logsRequest(query: string, limit: number, params: Params): ApiRequest {
   return {
     path: "/api/v1/logs/export",
-    params: { query, limit, direction: "backward", partial_response: "allow", ...params },
+    params: { query, limit, direction: "backward", ...params },
   };
 }
 
