@@ -45,7 +45,6 @@ pub use metric_schema::{drop_metric_schema, is_metric_schema_label};
 pub use options::EvalOptions;
 pub use result::{
     DUPLICATE_LABELSET, finish_columns, has_explicit_order, merge_same_labels, remove_delayed_names,
-    require_unique_labels,
 };
 pub use sample_stats::StepSamples;
 pub use selector::instant_range;

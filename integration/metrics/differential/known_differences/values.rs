@@ -111,6 +111,18 @@ pub(super) const VALUE_DIFFERENCES: &[KnownDifference] = &[
         },
     },
     KnownDifference {
+        name: "a range function over a renamed metric",
+        since: "no release",
+        note: "#18631: series that differ only in their names are merged if they have no step in common",
+        explains: |case| {
+            let has_several_steps = matches!(case.time, EvalTime::Range { .. })
+                || case.has_node(|kind| matches!(kind, ExprKind::Subquery(_)));
+            let is_range =
+                |kind: &ExprKind| matches!(kind, ExprKind::MatrixSelector(_) | ExprKind::Subquery(_));
+            has_several_steps && case.has_node(is_range) && case.prometheus_rejects(&["same labelset"])
+        },
+    },
+    KnownDifference {
         name: "which of two errors is reported",
         since: "no release",
         note: "Prometheus evaluates from left to right; Tricord's data nodes evaluate fragments \

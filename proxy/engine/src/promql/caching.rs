@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use tricord_model::time_units::NANOS_PER_MS;
-use tricord_model::{Labels, MatchOp, Signal, allocation};
+use tricord_model::{Labels, Signal, allocation};
 use tricord_promql::ast::{AggregateOp, Duration, Expr, ExprKind, RangeMode, ValueType, VectorSelector};
 use tricord_promql::functions::Function;
 use tricord_promql::value::{ABSENT, Annotations, QueryValue, SeriesColumn};
@@ -133,12 +133,9 @@ pub(super) fn history_ms(expr: &Expr, lookback_ms: i64) -> Option<i64> {
     own_ms.checked_add(children_ms)
 }
 
-/// Returns the offset of a cacheable selector. The selector must name one metric, because series that differ
-/// only in their names can fail a query even if they have no step in common.
+/// Returns the offset of a cacheable selector.
 fn offset_ms(selector: &VectorSelector) -> Option<i64> {
-    let has_name = !selector.name.is_empty()
-        || selector.matchers.iter().any(|matcher| matcher.name == "__name__" && matcher.op == MatchOp::Equal);
-    let is_cacheable = has_name && selector.at.is_none() && selector.mode == RangeMode::Default;
+    let is_cacheable = selector.at.is_none() && selector.mode == RangeMode::Default;
     constant_ms(&selector.offset).filter(|_| is_cacheable)
 }
 
@@ -212,6 +209,6 @@ mod tests {
         check("a @ end()", None);
         check("max_over_time(a[1m:10s] @ 100)", None);
         check("info(a)", None);
-        check("rate({job=\"a\"}[1m])", None);
+        check("rate({job=\"a\"}[1m])", Some(60_000));
     }
 }

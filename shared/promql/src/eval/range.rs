@@ -11,7 +11,7 @@ use super::downsampled::{DownsampledCursor, is_inside_interval};
 use super::metric_schema::drop_metric_schema;
 use super::sample_stats::OuterSteps;
 use super::selector::{TimeModifiers, remove_stale_markers};
-use super::{EvalError, Evaluator, Result, require_unique_labels};
+use super::{EvalError, Evaluator, Result, merge_same_labels};
 use crate::ast::{Call, Expr, ExprKind, MatrixSelector, Pos, RangeMode};
 use crate::downsampling::is_counter_name;
 use crate::eval::duration::{resolve_at_ms, resolve_duration_ms};
@@ -301,7 +301,7 @@ impl Evaluator<'_> {
             }
         }
         if !self.options.delayed_name_removal {
-            require_unique_labels(&columns)?;
+            columns = merge_same_labels(columns)?;
         }
         Ok(QueryValue::Vector(columns))
     }

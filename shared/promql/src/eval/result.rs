@@ -17,12 +17,8 @@ fn duplicate_labelset_error() -> EvalError {
     EvalError::Execution(DUPLICATE_LABELSET.to_owned())
 }
 
-/// Fails if two series have the same label set, even if their steps do not overlap. Used after range
-/// functions.
-///
-/// # Errors
-/// [`EvalError::Execution`] with [`DUPLICATE_LABELSET`].
-pub fn require_unique_labels(columns: &[SeriesColumn]) -> std::result::Result<(), EvalError> {
+/// Fails if two series have the same label set, even if their steps do not overlap.
+fn require_unique_labels(columns: &[SeriesColumn]) -> Result<()> {
     // Fast path: series from storage or from another node are already sorted.
     if columns.is_sorted_by(|a, b| a.labels < b.labels) {
         return Ok(());

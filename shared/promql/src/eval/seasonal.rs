@@ -10,7 +10,7 @@ use tricord_series::quantile;
 use super::duration::resolve_duration_ms;
 use super::metric_schema::drop_metric_schema;
 use super::range::{RangeSeries, RangeSpec, WindowBounds, check_mode};
-use super::{EvalError, EvalOptions, Evaluator, Result, require_unique_labels};
+use super::{EvalError, EvalOptions, Evaluator, Result, merge_same_labels};
 use crate::ast::{Call, Duration, Expr, ExprKind, MatrixSelector, Subquery};
 use crate::functions::Function;
 use crate::kernels::over_time::median_deviation;
@@ -83,7 +83,7 @@ impl Evaluator<'_> {
             }
         }
         if !self.options.delayed_name_removal {
-            require_unique_labels(&columns)?;
+            columns = merge_same_labels(columns)?;
         }
         Ok(QueryValue::Vector(columns))
     }

@@ -16,6 +16,8 @@ use tricord_promqltest::{MemoryStorage, ScriptCommand, parse_script};
 const DATA: &str = r#"load 1m
   a_total{job="x"} 0+60x20
   b_total{job="x"} 0+120x20
+  dropped{job="z"} 0+60x3
+  dropped_total{job="z"} _x10 0+120x3
   gauge{job="x", instance="1"} 5 7 _x3 stale 9
   gauge{job="y", instance="2"} 1 _x30 3
   left{g="1", i="1"} 1x20
@@ -78,6 +80,14 @@ fn drops_metric_name_when_values_change_meaning() {
         "sort_desc({__name__=~\"[ab]_total\"})",
         &[r#"{__name__="b_total", job="x"} 1200"#, r#"{__name__="a_total", job="x"} 600"#],
     );
+}
+
+#[test]
+fn range_function_merges_renamed_metrics_without_a_common_step() {
+    let grid = EvalGrid { start_ms: 180_000, end_ms: 780_000, step_ms: 600_000 };
+    let result = run("irate({__name__=~\"dropped.*\"}[2m])", grid).unwrap();
+    let QueryValue::Vector(columns) = result.value else { panic!("not a vector") };
+    assert_eq!(columns.iter().map(|column| &column.floats[..]).collect::<Vec<_>>(), [[1.0, 2.0]]);
 }
 
 #[test]
