@@ -26,7 +26,7 @@ const FLAGS: [&str; 3] = ["--retention=0", "--own-telemetry=false", "--proxy-ena
 const LOW_MEMORY_FLAG: &str = "--memory-limit=256MiB";
 
 /// Queries whose errors or annotations a careless pushdown would lose.
-const FIXED_QUERIES: [&str; 12] = [
+const FIXED_QUERIES: [&str; 16] = [
     "sum by (kind) (memory * on (namespace, pod) group_left (kind) pod_info)",
     "sum by (pod) (memory)",
     // The duplicates have no match on the other side.
@@ -42,6 +42,12 @@ const FIXED_QUERIES: [&str; 12] = [
     r#"memory / on (pod) pod_info{workload="w4"}"#,
     // Only a result of this size stays sparse.
     r#"latency or pod_info or label_replace(memory, "copy", "a", "", "") or label_replace(memory, "copy", "b", "", "")"#,
+    // A fixed time, a subquery that every slice repeats, and a subquery that has its own slices.
+    "sum by (kind) (memory * on (pod) group_left (kind) pod_info) and on (kind) topk(2, count by (kind) (pod_info @ end()))",
+    "max_over_time(sum by (kind) (memory * on (pod) group_left (kind) pod_info)[20m:4m])",
+    "count(avg_over_time((memory * on (pod) group_left (kind) pod_info)[6h:4m] offset 1h))",
+    // The data nodes evaluate this subquery in partitions.
+    "max_over_time(cpu_total[10m:2m])",
 ];
 const MANY_SIDES: [&str; 6] = [
     "memory",
@@ -198,6 +204,10 @@ async fn slices_and_join_pushdown_change_no_response() -> Result<()> {
         let choices = |query| explain_choices(client, query);
         ensure!(choices(FIXED_QUERIES[0]).await? == ["operand", "slices"].map(String::from).into(), "{name}");
         ensure!(choices(FIXED_QUERIES[5]).await? == ["keys"].map(String::from).into(), "{name}");
+
+        for &query in &FIXED_QUERIES[12..] {
+            ensure!(choices(query).await?.contains("slices"), "{name}: {query}");
+        }
 
         let tree = &request(client, "/api/v1/explain", FIXED_QUERIES[0], "").await?["data"]["tree"];
         let join = &tree["steps"][0];

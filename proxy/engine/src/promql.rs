@@ -2,6 +2,7 @@
 //! expression.
 
 mod caching;
+mod precompute;
 mod raw_samples;
 mod slices;
 mod subplans;
@@ -83,7 +84,7 @@ pub struct QueryResult {
     pub annotations: Annotations,
     /// Shards that the value does not cover completely, sorted.
     pub missing: Vec<MissingShard>,
-    /// The plan that was executed, for the last time slice.
+    /// The plan that was executed, for the last time slice. If subexpressions were precomputed, it is the plan of the whole query.
     pub plan: PromqlPlan,
     /// The cost of each subplan, in the order of the plan.
     pub subplans: Vec<SubplanReport>,
@@ -111,9 +112,11 @@ struct PreparedQuery<'a> {
     engine: &'a Engine,
     request: &'a QueryRequest,
     options: Arc<EvalOptions>,
-    tags: QueryTags,
+    tags: &'a QueryTags,
     /// The number of series that the data nodes may limit their results to, or 0.
     series_limit: u64,
+    /// The values of the leaves that have replaced [subexpressions](precompute) of the request.
+    precomputed: Arc<[QueryValue]>,
 }
 
 impl PreparedQuery<'_> {
@@ -208,7 +211,14 @@ async fn evaluate_query(
 
     // Tags change the order and the number of series, so the data nodes cannot apply a limit.
     let series_limit = if options.tags.is_some() { 0 } else { request.limit };
-    let query = PreparedQuery { engine, request, options: Arc::new(options), tags, series_limit };
+    let query = PreparedQuery {
+        engine,
+        request,
+        options: Arc::new(options),
+        tags: &tags,
+        series_limit,
+        precomputed: Arc::default(),
+    };
     slices::evaluate_in_slices(&query, &mut output).await?;
     drop(tag_memory);
 
@@ -343,7 +353,7 @@ async fn evaluate_rest(
     slice: FetchedSlice,
     output: &mut QueryResult,
 ) -> Result<(), Error> {
-    let PreparedQuery { engine, request, options, tags, series_limit } = query;
+    let PreparedQuery { engine, request, options, tags, series_limit, .. } = query;
     let slice = Arc::new(slice);
     let is_ordered = has_explicit_order(&request.expr);
     let mut fetched = Arc::new(RawSampleCache::default());

@@ -24,7 +24,7 @@ use tricord_promql::eval::{
 };
 use tricord_promql::parser::{ParserOptions, parse};
 use tricord_promql::storage::{SelectRequest, Storage, StorageError};
-use tricord_promql::value::EvalGrid;
+use tricord_promql::value::{EvalGrid, SeriesColumn};
 use tricord_runtime::fair_scheduler;
 use tricord_wire::ErrorKind;
 
@@ -207,6 +207,8 @@ pub(crate) struct PreparedFragment {
     expr: Expr,
     options: EvalOptions,
     grid: EvalGrid,
+    /// The length of the longest column, which a subquery can make longer than `grid`.
+    column_steps: usize,
     aggregate: Option<PartialSpec>,
     /// The maximum number of result series. 0 is unlimited.
     series_limit: u64,
@@ -244,6 +246,7 @@ impl PreparedFragment {
         };
         let aggregate = fragment.aggregate.as_ref().map(|spec| partial_spec(spec, node_count));
         Ok(Self {
+            column_steps: max_steps(&expr, fragment.grid, &options),
             expr,
             options,
             grid: fragment.grid,
@@ -277,6 +280,10 @@ impl PreparedFragment {
     ) -> Result<Partial, Error> {
         if let Some(spec) = &self.aggregate {
             return self.run_aggregation(spec, reader, budget);
+        }
+
+        if self.column_steps > self.grid.steps() {
+            return self.run_subquery(reader, budget);
         }
 
         // Any downsampled series adds an annotation, so none may be skipped.
@@ -323,6 +330,40 @@ impl PreparedFragment {
         Ok(build_partial(PartialBody::Columns(columns), annotations, stats, reader))
     }
 
+    /// Evaluates an expression without an aggregation one partition at a time, because its subqueries are larger than its result.
+    fn run_subquery(&self, reader: &StoreReader, budget: &FragmentBudget) -> Result<Partial, Error> {
+        let mut pending = vec![SeriesPartition::new(
+            self.max_partition_bytes,
+            self.column_steps,
+            self.options.tags.as_deref(),
+        )];
+        let mut all_columns: Vec<SeriesColumn> = Vec::new();
+        let mut all_annotations = AnnotationCollector::default();
+        let mut total_stats = EvalStats::default();
+
+        while let Some(partition) = pending.pop() {
+            let storage =
+                StorageAdapter { partition: Some(&partition), ..StorageAdapter::new(reader, budget) };
+            let result = eval::evaluate_part(&self.expr, self.grid, &storage, &NoRemoteParts, &self.options);
+            if let Some(read) = storage.oversized_read.take() {
+                storage.refund();
+                pending.extend(partition.split(reader, &read.matchers, read.range)?);
+                continue;
+            }
+
+            let (columns, annotations, stats) = result.map_err(|error| storage.map_error(&error))?;
+            all_columns.extend(columns);
+            all_annotations.merge(annotations);
+            total_stats.merge(stats);
+            if self.exceeds_slice(all_columns.len() * self.grid.steps() * size_of::<f64>()) {
+                return Ok(self.stopped_partial(FragmentStats::default()));
+            }
+        }
+
+        all_columns.sort_by(|a, b| a.labels.cmp(&b.labels));
+        Ok(build_partial(PartialBody::Columns(all_columns), all_annotations, total_stats, reader))
+    }
+
     /// Aggregates the series one partition at a time. The first partition has all series, and a partition whose
     /// samples do not fit in memory is replaced by smaller partitions.
     fn run_aggregation(
@@ -332,8 +373,11 @@ impl PreparedFragment {
         budget: &FragmentBudget,
     ) -> Result<Partial, Error> {
         let steps = self.grid.steps();
-        let mut pending =
-            vec![SeriesPartition::new(self.max_partition_bytes, steps, self.options.tags.as_deref())];
+        let mut pending = vec![SeriesPartition::new(
+            self.max_partition_bytes,
+            self.column_steps,
+            self.options.tags.as_deref(),
+        )];
         let mut has_split = false;
         let mut merged = MergedGroups::from_distinct(spec.op, Vec::new());
         let mut all_annotations = AnnotationCollector::default();
@@ -375,6 +419,18 @@ impl PreparedFragment {
         retain_selected_series(spec, &mut groups, steps);
         Ok(build_partial(PartialBody::Groups(groups), all_annotations, total_stats, reader))
     }
+}
+
+/// Returns the largest number of steps at which any node of `expr` is evaluated.
+fn max_steps(expr: &Expr, grid: EvalGrid, options: &EvalOptions) -> usize {
+    let child_grid = match &expr.kind {
+        ExprKind::Subquery(subquery) => eval::subquery_grid(subquery, grid, options).unwrap_or(grid),
+        _ => grid,
+    };
+    expr.children()
+        .into_iter()
+        .map(|child| max_steps(child, child_grid, options))
+        .fold(grid.steps(), usize::max)
 }
 
 fn build_partial(

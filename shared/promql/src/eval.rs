@@ -31,6 +31,8 @@ mod stats;
 mod subquery;
 mod tags;
 
+use tricord_model::{Labels, SeriesPoints};
+
 use crate::aggregate::GroupState;
 use crate::ast::{AggregateOp, Expr, ExprKind, ValueType};
 use crate::storage::Storage;
@@ -60,6 +62,11 @@ use evaluator::Evaluator;
 pub trait RemotePartResults {
     /// Returns the series of a part that is an instant vector, on the grid that its leaf is evaluated on.
     fn columns(&self, id: usize) -> Option<&[SeriesColumn]>;
+
+    /// Returns the series of a part that is the inner expression of a subquery, if they have timestamps instead of columns.
+    fn points(&self, _id: usize) -> Option<&[(Labels, SeriesPoints)]> {
+        None
+    }
 
     /// Returns the sample counts of a part for each step of its grid, if they were recorded.
     fn step_samples(&self, _id: usize) -> Option<&StepSamples> {

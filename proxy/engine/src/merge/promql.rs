@@ -1,21 +1,31 @@
 //! Merges the partials of PromQL subplans into columns, either by concatenating series or by merging and
 //! finalizing the aggregation states of each group.
 
+use std::sync::Arc;
+
 use tricord_fragment::{Partial, PartialBody, PromqlFragment};
-use tricord_model::Labels;
+use tricord_model::{Labels, SeriesPoints};
 use tricord_promql::aggregate::{GroupState, finish};
 use tricord_promql::ast::AggregateOp;
 use tricord_promql::eval::{
     AggregateParam, AnnotationCollector, PartialSpec, RemotePartResults, StepSamples, merge_same_labels,
 };
-use tricord_promql::value::{ABSENT, EvalGrid, SeriesColumn, is_absent};
+use tricord_promql::value::{ABSENT, EvalGrid, QueryValue, SeriesColumn, is_absent};
 
 use crate::error::Error;
 use crate::plan::promql::{MergeStrategy, Subplan};
 
-/// The merged results of a plan's subplans, indexed by subplan id.
+/// The id of the first leaf that has a precomputed value. Subplans have lower ids.
+pub(crate) const FIRST_PRECOMPUTED_ID: usize = 1 << 30;
+
+/// The values of a plan's leaves.
 #[derive(Debug, Default)]
-pub struct SubplanResults(Vec<MergedColumns>);
+pub struct SubplanResults {
+    /// The merged results, indexed by subplan id.
+    subplans: Vec<MergedColumns>,
+    /// The values that all time slices share, in the order of their ids.
+    precomputed: Arc<[QueryValue]>,
+}
 
 /// The merged result of one subplan.
 #[derive(Debug, Default)]
@@ -29,42 +39,71 @@ pub struct MergedColumns {
 }
 
 impl SubplanResults {
+    pub(crate) fn with_precomputed(precomputed: Arc<[QueryValue]>) -> Self {
+        Self { subplans: Vec::new(), precomputed }
+    }
+
+    fn precomputed(&self, id: usize) -> Option<&QueryValue> {
+        self.precomputed.get(id.checked_sub(FIRST_PRECOMPUTED_ID)?)
+    }
+
     /// Sets the result of subplan `id`.
     pub fn insert(&mut self, id: usize, subplan: MergedColumns) {
-        self.0.resize_with(self.0.len().max(id + 1), MergedColumns::default);
-        self.0[id] = subplan;
+        self.subplans.resize_with(self.subplans.len().max(id + 1), MergedColumns::default);
+        self.subplans[id] = subplan;
     }
 
     /// Returns whether subplan `id` has only series, with no annotations and no per-step sample counts.
     #[must_use]
     pub fn is_plain(&self, id: usize) -> bool {
-        self.0.get(id).is_some_and(|subplan| subplan.annotations.is_empty() && subplan.step_samples.is_none())
+        self.subplans
+            .get(id)
+            .is_some_and(|subplan| subplan.annotations.is_empty() && subplan.step_samples.is_none())
     }
 
     /// Returns the series of subplan `id`, or an empty list if it does not exist.
     #[must_use]
     pub fn into_columns(mut self, id: usize) -> Vec<SeriesColumn> {
-        if id < self.0.len() { self.0.swap_remove(id).columns } else { vec![] }
+        if id < self.subplans.len() { self.subplans.swap_remove(id).columns } else { vec![] }
     }
 
-    /// Returns the number of series in all subplans.
+    /// Returns the number of series in all leaves.
     #[must_use]
     pub fn series_count(&self) -> usize {
-        self.0.iter().map(|subplan| subplan.columns.len()).sum()
+        let merged: usize = self.subplans.iter().map(|subplan| subplan.columns.len()).sum();
+        merged + count_series(&self.precomputed)
     }
+}
+
+/// Returns the total number of series in `values`.
+pub(crate) fn count_series(values: &[QueryValue]) -> usize {
+    let counts = values.iter().map(|value| match value {
+        QueryValue::Vector(columns) => columns.len(),
+        QueryValue::Matrix(series) => series.len(),
+        QueryValue::Scalar(_) | QueryValue::String(_) => 0,
+    });
+    counts.sum()
 }
 
 impl RemotePartResults for SubplanResults {
     fn columns(&self, id: usize) -> Option<&[SeriesColumn]> {
-        self.0.get(id).map(|subplan| subplan.columns.as_slice())
+        match self.precomputed(id) {
+            Some(QueryValue::Vector(columns)) => Some(columns.as_slice()),
+            _ => self.subplans.get(id).map(|subplan| subplan.columns.as_slice()),
+        }
+    }
+
+    fn points(&self, id: usize) -> Option<&[(Labels, SeriesPoints)]> {
+        let QueryValue::Matrix(series) = self.precomputed(id)? else { return None };
+        Some(series.as_slice())
     }
 
     fn annotations(&self, id: usize) -> Option<&AnnotationCollector> {
-        self.0.get(id).map(|subplan| &subplan.annotations)
+        self.subplans.get(id).map(|subplan| &subplan.annotations)
     }
 
     fn step_samples(&self, id: usize) -> Option<&StepSamples> {
-        self.0.get(id).and_then(|subplan| subplan.step_samples.as_ref())
+        self.subplans.get(id).and_then(|subplan| subplan.step_samples.as_ref())
     }
 }
 

@@ -60,8 +60,10 @@ pub(crate) struct JoinAggregation {
 pub(crate) fn find_deferred_joins(plan: &PromqlPlan) -> Vec<DeferredJoin> {
     let mut use_counts = vec![0; plan.subplans.len()];
     plan.rest.walk(&mut |node| {
-        if let ExprKind::Remote(remote) = &node.kind {
-            use_counts[remote.id] += 1;
+        if let ExprKind::Remote(remote) = &node.kind
+            && let Some(count) = use_counts.get_mut(remote.id)
+        {
+            *count += 1;
         }
     });
 

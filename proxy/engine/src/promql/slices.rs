@@ -1,21 +1,27 @@
 //! Evaluates a long range query in time slices, so that its memory follows the series that exist at one time.
 //!
 //! The first slice is the whole range, and most queries need no other. A data node stops a fragment whose result would be too
-//! large, and the proxy then continues with shorter slices.
+//! large, and the proxy then continues with shorter slices. Before that, it evaluates the [subexpressions](super::precompute)
+//! that have other steps than the query.
 
 use std::collections::HashMap;
 use std::sync::Arc;
 
 use tricord_model::time_units::HOUR_MS;
 use tricord_model::{FloatHistogram, Labels, Sample, SampleValue, SeriesPoints, allocation};
-use tricord_promql::ast::{ExprKind, ValueType};
+use tricord_promql::ast::{Duration, Expr, ExprKind, RangeMode};
+use tricord_promql::eval::{EvalOptions, resolve_duration_ms};
+use tricord_promql::functions::Function;
+use tricord_promql::seasonal::is_seasonal;
 use tricord_promql::value::{ABSENT, EvalGrid, QueryValue, SeriesColumn, is_absent};
 use tricord_runtime::fair_scheduler;
 
-use super::caching::history_ms;
-use super::{PreparedQuery, QueryResult, evaluate_slice};
+use super::precompute::{Precomputation, find_precomputations, has_columns};
+use super::{PreparedQuery, QueryRequest, QueryResult, evaluate_slice, plan_query};
 use crate::error::Error;
-use crate::resources::SERIES_BYTES;
+use crate::merge::promql::{FIRST_PRECOMPUTED_ID, count_series};
+use crate::plan::join::{remote_leaf, replace_node};
+use crate::resources::{QueryResources, SERIES_BYTES, estimate_value_bytes};
 
 /// The size of a subplan's values at which a data node stops.
 const MAX_SLICE_BYTES: u64 = 32 << 20;
@@ -33,13 +39,23 @@ const SPLIT_FACTOR: usize = 4;
 const SPARSE_DIVISOR: usize = 4;
 
 /// Evaluates all steps of a query into `output`.
+#[tricord_runtime::boxed_future]
 pub(super) async fn evaluate_in_slices(
     query: &PreparedQuery<'_>,
     output: &mut QueryResult,
 ) -> Result<(), Error> {
-    let grid = query.request.grid;
+    let (request, options) = (query.request, &*query.options);
+    let grid = request.grid;
+    let allows_slices = request.limit == 0 && !request.count_steps && !options.delayed_name_removal;
+    let precomputations = match allows_slices && query.precomputed.is_empty() {
+        true => find_precomputations(&request.expr, grid, 2 * MIN_SLICE_MS, options),
+        false => Vec::new(),
+    };
+
     let total_steps = grid.steps();
-    let history_ms = sliceable_history_ms(query);
+    let is_long = grid.end_ms.saturating_sub(grid.start_ms) >= MIN_SLICE_MS;
+    let is_sliceable = allows_slices && is_long && has_columns(&request.expr);
+    let history_ms = if is_sliceable { history_ms(&request.expr, options) } else { None };
     let min_steps = history_ms.map(|history_ms| min_slice_steps(history_ms, grid));
     let min_steps = min_steps.filter(|steps| 2 * steps <= total_steps).unwrap_or(total_steps);
     let max_bytes = (query.engine.memory().limit() / SLICE_MEMORY_DIVISOR).clamp(1, MAX_SLICE_BYTES);
@@ -55,7 +71,12 @@ pub(super) async fn evaluate_in_slices(
         let earlier_samples = output.counted_samples;
 
         let can_split = steps > min_steps;
-        let value_bytes = evaluate_slice(query, slice, if can_split { max_bytes } else { 0 }, output).await?;
+        let limit = if can_split || !precomputations.is_empty() { max_bytes } else { 0 };
+        // No data node sees the precomputed series.
+        let is_too_large =
+            can_split && (count_series(&query.precomputed) * steps * size_of::<f64>()) as u64 > max_bytes;
+        let value_bytes =
+            if is_too_large { None } else { evaluate_slice(query, slice, limit, output).await? };
         output.slice_count += usize::from(value_bytes.is_some());
 
         match value_bytes {
@@ -73,6 +94,10 @@ pub(super) async fn evaluate_in_slices(
                 let can_double = bytes * MIN_HEADROOM_TO_DOUBLE <= max_bytes && 3 * steps < stopped_steps;
                 slice_steps = if can_double { 2 * steps } else { steps };
             }
+            None if !precomputations.is_empty() => {
+                output.counted_samples = earlier_samples;
+                return evaluate_with_precomputations(query, precomputations, output).await;
+            }
             None if can_split => {
                 output.counted_samples = earlier_samples;
                 stopped_steps = steps;
@@ -89,31 +114,93 @@ pub(super) async fn evaluate_in_slices(
         }
     }
 
-    let allows_sparse = query.request.context.allows_sparse_result;
+    let allows_sparse = request.context.allows_sparse_result;
     output.value = tricord_runtime::blocking(move || series.finish(grid, allows_sparse)).await;
     Ok(())
 }
 
-/// Returns how far before a step the query reads, or `None` if its response would depend on the slices.
-fn sliceable_history_ms(query: &PreparedQuery<'_>) -> Option<i64> {
-    let request = query.request;
-    let is_long = request.grid.end_ms.saturating_sub(request.grid.start_ms) >= MIN_SLICE_MS;
-    if !is_long || request.limit > 0 || request.count_steps || query.options.delayed_name_removal {
-        return None;
+/// Evaluates `precomputations`, and then the rest of the query with their values.
+async fn evaluate_with_precomputations(
+    query: &PreparedQuery<'_>,
+    precomputations: Vec<Precomputation<'_>>,
+    output: &mut QueryResult,
+) -> Result<(), Error> {
+    let mut rest = query.request.clone();
+    let mut values = Vec::new();
+    let mut memory = QueryResources::default();
+
+    for (index, Precomputation { path, expr, grid, is_subquery }) in precomputations.into_iter().enumerate() {
+        let request = QueryRequest { expr: expr.clone(), grid, ..query.request.clone() };
+        evaluate_subexpression(query, &request, Arc::default(), is_subquery, output).await?;
+        values.push(std::mem::replace(&mut output.value, QueryValue::Vector(vec![])));
+        replace_node(&mut rest.expr, &path, remote_leaf(expr, FIRST_PRECOMPUTED_ID + index, Vec::new()));
+
+        output.resources.resize(0, query.engine.memory())?;
+        memory.resize(values.iter().map(estimate_value_bytes).sum(), query.engine.memory())?;
+    }
+    evaluate_subexpression(query, &rest, values.into(), false, output).await
+}
+
+/// Evaluates `request`, which is a part of `query`, with its own plan and slices. If `is_subquery` is set, the series of the
+/// result have timestamps.
+async fn evaluate_subexpression(
+    query: &PreparedQuery<'_>,
+    request: &QueryRequest,
+    precomputed: Arc<[QueryValue]>,
+    is_subquery: bool,
+    output: &mut QueryResult,
+) -> Result<(), Error> {
+    let plan = plan_query(request, request.grid, &query.options)?;
+    let outer_plan = std::mem::replace(&mut output.plan, plan.clone());
+    let outer_reports = std::mem::take(&mut output.subplans);
+
+    let mut request = request.clone();
+    request.context.allows_sparse_result |= is_subquery;
+    let inner =
+        PreparedQuery { request: &request, options: Arc::clone(&query.options), precomputed, ..*query };
+    evaluate_in_slices(&inner, output).await?;
+
+    if is_subquery && let QueryValue::Vector(columns) = &mut output.value {
+        let (columns, grid) = (std::mem::take(columns), request.grid);
+        output.value = tricord_runtime::blocking(move || to_matrix(columns.into_iter(), grid)).await;
     }
 
-    // Slices would repeat the steps of a subquery, and the warning about a parameter has its largest value in the range.
-    let mut depends_on_range = request.expr.value_type() != ValueType::Vector;
-    request.expr.walk(&mut |node| {
-        depends_on_range |= match &node.kind {
-            ExprKind::Subquery(_) => true,
-            ExprKind::Aggregate(aggregate) => {
-                aggregate.param.iter().any(|param| !matches!(param.kind, ExprKind::Number(_)))
-            }
-            _ => false,
-        };
-    });
-    history_ms(&request.expr, query.options.lookback_ms).filter(|_| !depends_on_range)
+    output.plan = outer_plan;
+    let reports = std::mem::replace(&mut output.subplans, outer_reports);
+    for (subplan, mut report) in plan.subplans.iter().zip(reports) {
+        let mut outer = output.plan.subplans.iter().zip(&mut output.subplans);
+        if let Some((_, total)) = outer.find(|(outer, _)| outer.expr == subplan.expr) {
+            total.calls.append(&mut report.calls);
+            total.series_count = total.series_count.max(report.series_count);
+        }
+    }
+    Ok(())
+}
+
+/// Returns the length of the range that one step reads, or `None` if the response would depend on the slices.
+fn history_ms(expr: &Expr, options: &EvalOptions) -> Option<i64> {
+    let resolve = |range: &Duration| resolve_duration_ms(range, false, options).ok();
+    let is_literal = |param: &Expr| matches!(param.kind, ExprKind::Number(_) | ExprKind::String(_));
+    let own_ms = match &expr.kind {
+        ExprKind::VectorSelector(selector) if selector.mode == RangeMode::Default => options.lookback_ms,
+        ExprKind::MatrixSelector(matrix) if matrix.selector.mode == RangeMode::Default => {
+            resolve(&matrix.range)?
+        }
+        ExprKind::VectorSelector(_) | ExprKind::MatrixSelector(_) => return None,
+        ExprKind::Subquery(subquery) if !matches!(subquery.expr.kind, ExprKind::Remote(_)) => {
+            resolve(&subquery.range)?
+        }
+        ExprKind::Call(call) if call.func == Function::Info || is_seasonal(call.func) => return None,
+        // The warning about a parameter has its largest value in the range.
+        ExprKind::Aggregate(aggregate) if !aggregate.param.iter().all(is_literal) => return None,
+        _ => 0,
+    };
+
+    let mut children_ms: i64 = 0;
+    for child in expr.children() {
+        children_ms = children_ms.max(history_ms(child, options)?);
+    }
+    own_ms.checked_add(children_ms)
 }
 
 fn min_slice_steps(history_ms: i64, grid: EvalGrid) -> usize {
@@ -173,13 +260,7 @@ impl SeriesAccumulator {
         fair_scheduler::sort_by(&mut series, |a, b| a.0.cmp(&b.0));
 
         let columns = series.into_iter().map(|(labels, runs)| to_column(labels, runs, grid));
-        if is_sparse {
-            QueryValue::Matrix(
-                columns.map(|column| (column.labels.clone(), to_points(&column, grid))).collect(),
-            )
-        } else {
-            QueryValue::Vector(columns.collect())
-        }
+        if is_sparse { to_matrix(columns, grid) } else { QueryValue::Vector(columns.collect()) }
     }
 }
 
@@ -192,6 +273,10 @@ fn to_column(labels: Labels, runs: Vec<StepRun>, grid: EvalGrid) -> SeriesColumn
         column.histograms.extend(run.histograms);
     }
     column
+}
+
+fn to_matrix(columns: impl Iterator<Item = SeriesColumn>, grid: EvalGrid) -> QueryValue {
+    QueryValue::Matrix(columns.map(|column| (column.labels.clone(), to_points(&column, grid))).collect())
 }
 
 fn to_points(column: &SeriesColumn, grid: EvalGrid) -> SeriesPoints {

@@ -84,7 +84,8 @@ pub(super) async fn fetch_slice(
 ) -> Result<Option<FetchedSlice>, Error> {
     let subplan_count = output.plan.subplans.len();
     output.subplans.resize_with(subplan_count, SubplanReport::default);
-    let mut slice = FetchedSlice { rest: output.plan.rest.clone(), results: SubplanResults::default() };
+    let results = SubplanResults::with_precomputed(Arc::clone(&query.precomputed));
+    let mut slice = FetchedSlice { rest: output.plan.rest.clone(), results };
 
     let joins = if can_push_down_joins(query) { find_deferred_joins(&output.plan) } else { Vec::new() };
     let first = (0..subplan_count).filter(|id| joins.iter().all(|join| join.subplan != *id));

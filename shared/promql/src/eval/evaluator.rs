@@ -136,10 +136,11 @@ impl<'a> Evaluator<'a> {
         if let Some(annotations) = self.remote_results.annotations(remote.id) {
             self.annotations.merge_remote(annotations, &remote.places);
         }
-        if remote.fixed && steps == 1 {
-            // The parent of this step-invariant part is evaluated at a single step, but the part may have
-            // been computed for every step. Keep only the first step.
-            return Ok(QueryValue::Vector(columns.iter().map(invariant::first_step).collect()));
+        if remote.fixed && (steps == 1 || columns.iter().all(|column| column.floats.len() == 1)) {
+            // Either a step-invariant part or its parent may have been evaluated at a single step.
+            self.check_cells(columns.len(), steps)?;
+            let first = QueryValue::Vector(columns.iter().map(invariant::first_step).collect());
+            return Ok(invariant::repeat_for_steps(first, steps));
         }
         if columns.iter().any(|column| column.floats.len() != steps) {
             return Err(EvalError::Internal(format!(

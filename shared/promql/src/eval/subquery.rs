@@ -9,7 +9,7 @@ use super::duration::subquery_grid;
 use super::range::{RangeSeries, SampleColumns};
 use super::sample_stats::OuterSteps;
 use super::{EvalError, Evaluator, Result};
-use crate::ast::Subquery;
+use crate::ast::{ExprKind, Subquery};
 use crate::value::{EvalGrid, QueryValue, SeriesColumn, is_absent};
 
 impl Evaluator<'_> {
@@ -42,18 +42,51 @@ impl Evaluator<'_> {
         Ok((inner, columns, samples))
     }
 
+    /// Returns the series of a subquery whose inner expression is a remote part with timestamps.
+    fn read_remote_points(&self, subquery: &Subquery, outer: EvalGrid) -> Result<Option<Vec<RangeSeries>>> {
+        let ExprKind::Remote(remote) = &subquery.expr.kind else { return Ok(None) };
+        let Some(remote_series) = self.remote_results.points(remote.id) else { return Ok(None) };
+        let inner = subquery_grid(subquery, outer, self.options)?;
+
+        let mut found = Vec::new();
+        for (labels, points) in remote_series {
+            self.check_cancelled()?;
+            let from = points.t_ms.partition_point(|t_ms| *t_ms < inner.start_ms);
+            let to = points.t_ms.partition_point(|t_ms| *t_ms <= inner.end_ms);
+            if from >= to {
+                continue;
+            }
+
+            allocation::charge((to - from) * size_of::<(i64, f64)>());
+            let mut series =
+                RangeSeries::new(labels.clone(), (from..to).filter_map(|index| points.get(index)).collect());
+            series.histograms.values = series.histograms.values.into_iter().map(without_reset_hint).collect();
+            found.push(series);
+        }
+        Ok(Some(found))
+    }
+
     /// Evaluates a subquery as the input of a range function.
     pub(super) fn eval_subquery_series(
         &mut self,
         subquery: &Subquery,
         outer: OuterSteps,
     ) -> Result<Vec<RangeSeries>> {
+        if let Some(series) = self.read_remote_points(subquery, outer.grid)? {
+            return Ok(series);
+        }
+
         let (inner, columns, _) = self.eval_subquery_columns(subquery, outer)?;
         columns.into_iter().map(|column| self.check_cancelled().map(|()| to_series(column, inner))).collect()
     }
 
     /// Evaluates a subquery at the root of an instant query.
     pub(super) fn eval_subquery_matrix(&mut self, subquery: &Subquery, grid: EvalGrid) -> Result<QueryValue> {
+        if let Some(series) = self.read_remote_points(subquery, grid)? {
+            let series = series.into_iter().map(|series| (series.labels.clone(), series.into_points()));
+            return Ok(QueryValue::Matrix(series.collect()));
+        }
+
         let outer = OuterSteps { grid, offset_ms: 0, range_ms: 0, has_fixed_time: false };
         let (inner, mut columns, samples) = self.eval_subquery_columns(subquery, outer)?;
         self.sample_counter.record(0, samples, 0);
