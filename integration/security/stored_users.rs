@@ -7,6 +7,7 @@ use futures::StreamExt;
 use serde_json::json;
 use tricord_testkit::{SingleProcess, TestClient, eventually};
 
+use super::browsers::send;
 use super::sessions::QUERY_PATH;
 use crate::BINARY;
 use crate::backup::{backup, restore};
@@ -73,6 +74,22 @@ async fn invited_user_has_exactly_the_assigned_role() -> Result<()> {
     owner.put_json(GUEST, &editor).await?.success()?;
     guest.import("orders 4\n").await?;
     assert_eq!(guest.get("/api/v1/admin/receivers", &[]).await?.status, 403);
+
+    assert_eq!(owner.post_json("/api/v1/admin/users/GUEST", &viewer).await?.status, 409);
+
+    // A reset ends the password and its session before the new link is used.
+    let response = guest.post("/api/v1/session", &[("X-Tricord-UI", "http")], "").await?.success()?;
+    let cookie = response.headers["set-cookie"].to_str()?.split(';').next().context("no cookie")?;
+    let session = [("X-Tricord-UI", "http"), ("Cookie", cookie)];
+    assert_eq!(send(tricord.http(), "GET", QUERY_PATH, &session).await?.status, 200);
+
+    let reset = owner.post(&format!("{GUEST}/invitation"), &[], "").await?.success()?.json()?;
+    check_query_status(&guest, 401).await?;
+    assert_eq!(send(tricord.http(), "GET", QUERY_PATH, &session).await?.status, 401);
+
+    let acceptance = json!({"secret": reset["data"]["secret"], "password": PASSWORD});
+    anonymous.post_json(INVITATION, &acceptance).await?.success()?;
+    check_query_status(&guest, 200).await?;
 
     assert_eq!(owner.request("DELETE", "/api/v1/admin/users/owner", "").await?.status, 409);
     owner.request("DELETE", GUEST, "").await?.success()?;

@@ -81,18 +81,19 @@ impl SignInApi {
         self.sessions.users.write(name, user, current).await.map_err(to_api_error)
     }
 
-    /// Stores a user with a new invitation.
+    /// Stores a user with a new invitation and without a password, which also ends the sessions of that password.
     async fn write_invited(
         &self,
         name: &str,
-        user: UserRecord,
+        grant: UserGrant,
         current: Option<ETag>,
     ) -> Result<Envelope<Invitation>, ApiError> {
         let secret = generate_secret();
         let expires_s = now_ms() / 1000 + INVITATION_LIFETIME_S;
         let invitation = Some(InvitationRecord { sha256: hash_secret(&secret), expires_s });
 
-        self.write_user(name, Some(&UserRecord { invitation, ..user }), current).await?;
+        let user = UserRecord { grant, password_hash: None, invitation };
+        self.write_user(name, Some(&user), current).await?;
         Ok(Envelope::new(Invitation { secret, expires_s }, Vec::new()))
     }
 
@@ -258,14 +259,16 @@ async fn invite(
     check_name(&name)?;
 
     let users = api.load_users_for_change().await?;
-    if users.contains_key(&name) || api.authenticator.file_user_names().contains(&name) {
-        return Err(conflict(format!("user {name} exists; use another name")));
+    let file_users = api.authenticator.file_user_names();
+    let lowercase = name.to_lowercase();
+    if let Some(other) = users.keys().chain(&file_users).find(|other| other.to_lowercase() == lowercase) {
+        return Err(conflict(format!("user {other} exists; use another name")));
     }
     if users.len() >= MAX_USERS {
         return Err(conflict(format!("the limit of {MAX_USERS} users is reached; use single sign-on")));
     }
 
-    api.write_invited(&name, UserRecord { grant, password_hash: None, invitation: None }, None).await
+    api.write_invited(&name, grant, None).await
 }
 
 async fn renew_invitation(
@@ -273,7 +276,7 @@ async fn renew_invitation(
     Path(name): Path<String>,
 ) -> Result<Envelope<Invitation>, ApiError> {
     let (user, etag) = take_user(&mut api.load_users_for_change().await?, &name)?;
-    api.write_invited(&name, user, Some(etag)).await
+    api.write_invited(&name, user.grant, Some(etag)).await
 }
 
 async fn change(

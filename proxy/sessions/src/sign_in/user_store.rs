@@ -18,7 +18,7 @@ use super::session_store::with_timeout;
 #[derive(Clone, Serialize, Deserialize)]
 pub(super) struct UserRecord {
     pub(super) grant: UserGrant,
-    /// `None` until the user has accepted an invitation.
+    /// `None` until the user has accepted the latest invitation.
     pub(super) password_hash: Option<String>,
     pub(super) invitation: Option<InvitationRecord>,
 }

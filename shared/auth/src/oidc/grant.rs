@@ -116,6 +116,8 @@ fn find_claim<'a>(claims: &'a Value, path: &str) -> Option<&'a Value> {
 fn contains_value(name: &str, value: &Value, expected: &str) -> bool {
     match value {
         Value::String(text) if text == expected => true,
+        // Directories keep the spelling that was typed. Unicode case folding would equate different addresses.
+        Value::String(text) if name == "email" => text.eq_ignore_ascii_case(expected),
         Value::String(text) => {
             SPACE_SEPARATED_CLAIMS.contains(&name) && text.split(' ').any(|word| word == expected)
         }
@@ -167,6 +169,9 @@ mod tests {
             ("claim: roles, value: sre", json!({"roles": {"sre": false}}), false),
             ("claim: roles, value: sre", json!({"roles": {"guest": "sre"}}), false),
             ("claim: roles, value: sre", json!({"roles": [{"sre": {}}]}), false),
+            ("claim: email, value: ops@example.com", json!({"email": "Ops@Example.com"}), true),
+            ("claim: email, value: k@example.com", json!({"email": "\u{212a}@example.com"}), false),
+            ("claim: sub, value: a", json!({"sub": "A"}), false),
             ("claim: admin, value: true", json!({"admin": true}), true),
             ("claim: admin, value: true", json!({"admin": false}), false),
             ("claim: teams, value: 12", json!({"teams": [12]}), true),

@@ -9,7 +9,7 @@ import { ChangeDialog } from "../../components/ChangeDialog";
 import { NewPasswordField, SelectField, type SelectOption, TextField } from "../../components/inputs";
 import { ModalDialog } from "../../components/Overlay";
 import { Notice } from "../../components/status";
-import { useTenant } from "../../state/session";
+import { useIdentity, useTenant } from "../../state/session";
 
 export const USERS_PATH = "/api/v1/admin/users";
 const SIGN_IN_PATH = "/api/v1/admin/sign-in";
@@ -37,6 +37,7 @@ function userPath(name: string): string {
 
 export function TeamDialog({ task, onChange }: { task: TeamTask; onChange: TaskSetter }): ReactElement {
   const common = { scope: SCOPE, onClose: () => onChange(undefined) };
+  const { name: ownName } = useIdentity();
   switch (task.kind) {
     case "enable":
       return <EnableDialog onChange={onChange} />;
@@ -53,9 +54,14 @@ export function TeamDialog({ task, onChange }: { task: TeamTask; onChange: TaskS
           title={`New link for ${task.user.name}`}
           submitLabel="Create link"
           request={{ path: `${userPath(task.user.name)}/invitation`, method: "POST" }}
-          onSuccess={(invitation) => onChange({ kind: "link", name: task.user.name, invitation })}
+          onSuccess={(invitation) => {
+            // The user's own session has ended, so the sign-in form would replace the dialog with the link.
+            if (task.user.name === ownName) location.assign(invitationUrl(invitation.secret));
+            else onChange({ kind: "link", name: task.user.name, invitation });
+          }}
         >
-          <p>Whoever opens the link chooses this user's password. Earlier links stop working.</p>
+          <p>Whoever opens the link chooses this user's password.</p>
+          <p>The current password, its sessions and earlier links stop working immediately.</p>
         </ChangeDialog>
       );
     case "remove":
