@@ -25,6 +25,7 @@ def main():
     check_component("notifications")
     check_component("prometheusOperator", ["scraping", "prometheus-operator"])
     check_cluster_monitoring()
+    check_rpc_secret()
     check_reused_values()
     check_settings()
     check_network_policies()
@@ -40,7 +41,7 @@ def check_equal(kustomized, chart):
         sys.exit("\n".join(difference))
 
 
-def check_component(name, components=None):
+def check_component(name, components=None, value=None):
     """NAME.enabled renders the objects of the kustomize component, including its files and RBAC rules."""
     with tempfile.TemporaryDirectory() as folder:
         kubernetes = os.path.relpath(DEPLOY / "kubernetes", os.path.realpath(folder))
@@ -52,17 +53,18 @@ def check_component(name, components=None):
             yaml.safe_dump(kustomization)
         )
         component = objects("kubectl", "kustomize", folder)
-    check_value(name, component)
+    check_value(name, component, value)
 
 
-def check_value(name, kustomized):
-    chart = objects(*TEMPLATE, "--namespace=tricord", f"--set={name}.enabled=true")
+def check_value(name, kustomized, value=None):
+    value = value or f"{name}.enabled=true"
+    chart = objects(*TEMPLATE, "--namespace=tricord", f"--set={value}")
     # The chart prefixes cluster-wide names with the namespace, and its network policies need no pod label.
     chart = [
         line.replace("tricord:tricord-scraping", "tricord-scraping") for line in chart
     ]
     check_equal([line for line in kustomized if not re.fullmatch(r" +tricord-(scraping|notifications): 'true'", line)], chart)
-    print(f"the chart renders the same objects as kustomize with {name}.enabled")
+    print(f"the chart renders the same objects as kustomize with {value}")
 
 
 def check_cluster_monitoring():
@@ -77,6 +79,21 @@ def check_cluster_monitoring():
     for text in ["https://observed-ingester.other:4318", "[other-agents]", 'metadata.name: "other"', "name: writer", "start_at: end"]:
         if text not in rendered or "tricord-agents" in rendered:
             sys.exit(f"in another namespace, the chart lacks {text} or refers to tricord-agents")
+
+
+def check_rpc_secret():
+    """With authentication, all four roles get a generated secret. An upgrade must not lock the running pods out."""
+    check_component("rpc-secret", value="rpcSecretName=tricord-rpc")
+
+    secured = [*TEMPLATE, "--set=settings.TRICORD_ACCESS=/etc/access.yaml"]
+    for flags, expected in [([], (1, 4)), (["--set=settings.TRICORD_RPC_TLS=/etc/rpc.yaml"], (0, 0))]:
+        lines = [line.strip() for line in objects(*secured, *flags)]
+        if (lines.count("kind: Secret"), lines.count("secretName: tricord-rpc")) != expected:
+            sys.exit(f"with {flags}, the chart does not have {expected} Secrets and volumes for RPC")
+
+    result = subprocess.run([*secured, "--is-upgrade"], capture_output=True, text=True)
+    if result.returncode == 0 or "TRICORD_RPC_SECRET_OPTIONAL" not in result.stderr:
+        sys.exit(f"an upgrade requires the new RPC secret at once: {result.stderr}")
 
 
 def check_reused_values():

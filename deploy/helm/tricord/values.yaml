@@ -16,6 +16,10 @@ settings:
   TRICORD_MIN_INSYNC: 2
   TRICORD_SHARDS: 64
 
+# An existing Secret whose key `secret` authenticates internal RPC. If clients must authenticate, the chart otherwise generates one,
+# which needs access to the cluster: set this if you deploy the output of `helm template`, as Argo CD does.
+rpcSecretName: ""
+
 # The values from here through `scheme` apply to the pods of all roles. To override one for a role, set it under that role.
 serviceAccount:
   create: false

@@ -1,4 +1,4 @@
-# Without mutual TLS, the RPC port bypasses authentication, so only the pods of Tricord's namespace may reach it.
+# Only the pods of Tricord's namespace may reach the RPC port.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

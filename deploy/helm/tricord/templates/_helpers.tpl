@@ -43,6 +43,19 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{ toYaml $all }}
 {{- end }}
 
+{{/* The Secret for internal RPC. Empty if clients need not authenticate, or if the values protect the port otherwise. */}}
+{{- define "tricord.rpcSecret" -}}
+{{- $variables := toJson (list .Values.settings .Values.env .Values.metadata.env .Values.querier.env .Values.ingester.env .Values.proxy.env) -}}
+{{- $isNeeded := and (regexMatch "TRICORD_(WEB_CONFIG|ACCESS)" $variables) (not (regexMatch "TRICORD_RPC_(TLS|SECRET_FILE)" $variables)) -}}
+{{- $name := printf "%s-rpc" (include "tricord.fullname" .) -}}
+{{- if .Values.rpcSecretName -}}
+{{ .Values.rpcSecretName }}
+{{- /* An installed Secret stays, because the running pods require it. */ -}}
+{{- else if or $isNeeded (lookup "v1" "Secret" .Release.Namespace $name) -}}
+{{ $name }}
+{{- end -}}
+{{- end }}
+
 {{/* The service account of the pods that read the scrape configuration: the configured one, or else a dedicated one. */}}
 {{- define "tricord.scrapingAccount" -}}
 {{- $name := include "tricord.fullname" . -}}

@@ -161,7 +161,7 @@ spec:
 {{- end }}
 {{- if ne (toString .Values.networkPolicy.rpc) "false" }}
 ---
-# Without mutual TLS, the RPC port bypasses authentication, so only the pods of Tricord's namespace may reach it.
+# Only the pods of Tricord's namespace may reach the RPC port.
 apiVersion: networking.k8s.io/v1
 kind: NetworkPolicy
 metadata:

@@ -1,4 +1,5 @@
 {{- $name := include "tricord.fullname" . }}
+{{- $rpcSecret := include "tricord.rpcSecret" . }}
 {{- range $role := list "metadata" "querier" "ingester" "proxy" }}
 {{- $stores := has $role (list "metadata" "querier") }}
 {{- $scrapes := and (not $stores) (not (empty (include "tricord.scrapes" $))) }}
@@ -113,6 +114,10 @@ spec:
             - configMapRef:
                 name: {{ $name }}-cluster
           env:
+            {{- if $rpcSecret }}
+            - name: TRICORD_RPC_SECRET_FILE
+              value: /etc/tricord/rpc-secret/secret
+            {{- end }}
             {{- if $scrapes }}
             - name: TRICORD_SCRAPE_CONFIG
               value: /etc/tricord/scraping/prometheus.yml
@@ -161,8 +166,12 @@ spec:
                 seconds: 5
           resources: {{- toYaml .resources | nindent 12 }}
           securityContext: {{- toYaml .securityContext | nindent 12 }}
-          {{- if or $stores $scrapes $spills .extraVolumeMounts }}
+          {{- if or $stores $scrapes $spills $rpcSecret .extraVolumeMounts }}
           volumeMounts:
+            {{- if $rpcSecret }}
+            - name: rpc-secret
+              mountPath: /etc/tricord/rpc-secret
+            {{- end }}
             {{- if $stores }}
             - name: data
               mountPath: /var/lib/tricord
@@ -183,8 +192,13 @@ spec:
             {{- toYaml . | nindent 12 }}
             {{- end }}
           {{- end }}
-      {{- if or $scrapes $spills .extraVolumes }}
+      {{- if or $scrapes $spills $rpcSecret .extraVolumes }}
       volumes:
+        {{- if $rpcSecret }}
+        - name: rpc-secret
+          secret:
+            secretName: {{ $rpcSecret }}
+        {{- end }}
         {{- if $scrapes }}
         - name: scraping
           configMap:
