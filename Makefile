@@ -32,7 +32,7 @@ help: ## lists the available targets
 	@awk -F ':.*## ' '/^[a-z-]+:.*## / { printf "  make %-14s %s\n", $$1, $$2 }' $(MAKEFILE_LIST)
 
 run: binary ## installs missing dependencies, then builds and starts the development build (ARGS="--retention 7d" RELEASE=1)
-	exec env -u TRICORD_UI_REQUIRED TRICORD_DEFAULT_PROXY_CORS_ORIGINS= $(TRICORD) $(ARGS)
+	exec env -u TRICORD_UI_REQUIRED $(TRICORD) $(ARGS)
 
 demo: binary ## starts tricord with a simulated shop and an incident in progress (ARGS=--help lists the options)
 	exec env -u TRICORD_UI_REQUIRED $(TRICORD) demo $(ARGS)

@@ -31,12 +31,10 @@ USER 17300:17300
 WORKDIR /var/lib/tricord
 VOLUME /var/lib/tricord
 EXPOSE 7300 7301 4317 4318
-# Listen on all interfaces, because the default loopback addresses are unreachable from outside the container. The RPC address is
-# only a default, so a single process with authentication keeps that port on loopback.
+# Listen on all interfaces, because the default loopback addresses are unreachable from outside the container.
 ENV TRICORD_DATA_DIR=/var/lib/tricord \
     TRICORD_HTTP_LISTEN=0.0.0.0:7300 \
-    TRICORD_DEFAULT_RPC_LISTEN=0.0.0.0:7301 \
-    TRICORD_DEFAULT_PROXY_CORS_ORIGINS="" \
+    TRICORD_RPC_LISTEN=0.0.0.0:7301 \
     TRICORD_OTLP_GRPC_LISTEN=0.0.0.0:4317 \
     TRICORD_OTLP_HTTP_LISTEN=0.0.0.0:4318
 ENTRYPOINT ["tricord"]

@@ -32,7 +32,7 @@ use tricord_telemetry::LogFormat;
 use crate::build_info;
 use crate::config::{CliOverrides, settings, web_config};
 use crate::server::process::ProcessContext;
-use crate::server::{self, ProcessRole};
+use crate::server::{self, ProcessRole, rpc_secret};
 
 /// The stack size of the runtime's threads. Without optimization, a query at the depth limit needs more than the
 /// default of 2 MiB. Only the pages that a thread touches use memory.
@@ -298,12 +298,14 @@ async fn dispatch(command: CliCommand, overrides: &CliOverrides) -> Result<ExitC
             init_command_logging()?;
             let settings = overrides.load_settings()?;
             web_config::load_rpc_tls(&settings.rpc_tls)?;
+            rpc_secret::load(&settings)?;
             cluster::run(arguments.command, &settings).await?;
         }
         CliCommand::Tenant(arguments) => {
             init_command_logging()?;
             let settings = overrides.load_settings()?;
             web_config::load_rpc_tls(&settings.rpc_tls)?;
+            rpc_secret::load(&settings)?;
             tenant::run(arguments.command, &settings).await?;
         }
         CliCommand::Demo(arguments) => {
@@ -338,7 +340,8 @@ async fn run_role(role: ProcessRole, parent: ParentArguments, overrides: &CliOve
     let shutdown = shutdown_on_signals()?;
 
     // After a restart in place, a pipe would read as an empty configuration, which may disable authentication.
-    let security_files = [&settings.web_config, &settings.access, &settings.rpc_tls];
+    let security_files =
+        [&settings.web_config, &settings.access, &settings.rpc_tls, &settings.rpc_secret_file];
     let can_restart = overrides.can_reload()
         && security_files.iter().all(|path| path.as_os_str().is_empty() || path.is_file());
     if role.is_stateful() && can_restart {

@@ -25,6 +25,7 @@ pub(crate) mod reload;
 mod role;
 mod role_files;
 mod rpc_authorization;
+pub(crate) mod rpc_secret;
 mod ruler;
 mod scrape;
 mod self_monitoring;
@@ -53,7 +54,7 @@ use tricord_runtime::Shutdown;
 use tricord_sessions::{sign_in, token_api, whoami};
 use tricord_wire::{DataNodeServer, MetadataServer};
 
-use self::browser_policy::WebUiPolicy;
+use self::browser_policy::ListenerPolicy;
 use self::cluster_connection::ClusterConnection;
 use self::process::ProcessContext;
 pub(crate) use self::role::ProcessRole;
@@ -96,7 +97,7 @@ impl BoundListeners {
     }
 
     /// Logs a warning for unauthenticated ports that are reachable from other machines.
-    fn warn_if_unauthenticated(&self, requires_auth: bool, has_rpc_tls: bool) -> Result<()> {
+    fn warn_if_unauthenticated(&self, requires_auth: bool, has_rpc_credential: bool) -> Result<()> {
         let is_exposed =
             |listener: &TcpListener| listener.local_addr().map(|address| !address.ip().is_loopback());
         if !requires_auth {
@@ -127,7 +128,7 @@ impl BoundListeners {
             }
         }
 
-        if let Some(rpc) = self.rpc.as_ref().filter(|_| !has_rpc_tls)
+        if let Some(rpc) = self.rpc.as_ref().filter(|_| !requires_auth && !has_rpc_credential)
             && is_exposed(rpc)?
         {
             tracing::warn!(
@@ -203,13 +204,11 @@ pub(crate) async fn run(role: ProcessRole, mut process: ProcessContext, shutdown
 
     let requires_auth = access.is_some()
         || web_config.as_ref().is_some_and(|file| file.parsed.requires_authentication())
-        || (may_enable_sign_in && credentials::had_sign_in(&process.settings.data_dir));
-    if requires_auth {
-        exposure::restrict_default_rpc_address(role, &mut process.settings);
-    }
+        || (role == ProcessRole::All && credentials::had_sign_in(&process.settings.data_dir));
+    rpc_secret::apply(&mut process, may_enable_sign_in, requires_auth)?;
 
     let listeners = BoundListeners::bind(role, &process.settings, &process.client_auth).await?;
-    listeners.warn_if_unauthenticated(requires_auth, rpc_tls.is_some())?;
+    listeners.warn_if_unauthenticated(requires_auth, rpc_secret::has_rpc_credential(&process.settings))?;
 
     // Apply TLS and authentication before any port serves requests.
     if let Some(file) = web_config {
@@ -233,12 +232,10 @@ pub(crate) async fn run(role: ProcessRole, mut process: ProcessContext, shutdown
     tracing::info!(role = role.as_str(), version = address.version, commit, http = address.http, "starting");
 
     let BoundListeners { http, rpc, postgres, ingester_listeners } = listeners;
-    // The OTLP listeners already have their authenticator, so this applies only to the HTTP port.
+    // The OTLP listeners already have their authenticator, so the redirects apply only to the HTTP port.
     if matches!(role, ProcessRole::All | ProcessRole::Proxy) {
-        let policy = Arc::new(WebUiPolicy::new(&process.settings));
-        let is_loopback = http.local_addr()?.ip().is_loopback();
-        process.client_auth =
-            process.client_auth.with_browser_policy(policy).with_loopback_listener(is_loopback);
+        let policy = Arc::new(ListenerPolicy::new(&process.settings, true));
+        process.client_auth = process.client_auth.with_browser_policy(policy);
     }
     process.serve_http(http);
 

@@ -185,7 +185,6 @@ tests:
       # Two invalid files in one process produce two alerts.
       - {series: 'tricord_web_config_last_reload_successful{job="tricord", instance="p:1"}', values: 0x300}
       - {series: 'tricord_access_last_reload_successful{job="tricord", instance="p:1"}', values: 0x300}
-      - {series: 'tricord_rpc_bypasses_authentication{job="tricord", instance="p:1"}', values: 1x300}
       # Two expiring certificates also produce two alerts.
       - {series: 'tricord_web_certificate_end_timestamp_seconds{job="tricord", instance="p:1"}', values: 300000x300}
       - {series: 'tricord_rpc_tls_certificate_end_timestamp_seconds{job="tricord", instance="p:1"}', values: 300000x300}
@@ -198,7 +197,6 @@ tests:
           - {labels: '{alertname="TricordAnswersIncomplete"}', value: 1}
           - {labels: '{alertname="TricordBuildsMixed"}', value: 1}
           - {labels: '{alertname="TricordCertificateEnds"}', value: 2}
-          - {labels: '{alertname="TricordRpcUnauthenticated"}', value: 1}
           - {labels: '{alertname="TricordColdObjectsMissing"}', value: 1}
           - {labels: '{alertname="TricordColdStorageFailing"}', value: 2}
           - {labels: '{alertname="TricordDamageFound"}', value: 1}

@@ -24,7 +24,3 @@ data_dir: /var/lib/tricord
 #create_cluster: true
 #rpc_listen: 0.0.0.0:7301
 #rpc_tls: /etc/tricord/tls/rpc.yaml
-
-proxy:
-  # Origins whose web pages may read query responses. The web UI and Grafana need none.
-  cors_origins: []

@@ -109,7 +109,8 @@ async fn rejects_malformed_bodies_without_crashing() -> Result<()> {
 fn check_truncated_body_rejected(address: &str) -> Result<()> {
     let mut stream = TcpStream::connect(address)?;
     stream.set_read_timeout(Some(Duration::from_secs(20)))?;
-    let head = "POST /api/v1/import/prometheus HTTP/1.1\r\nHost: a\r\nContent-Length: 1000\r\n\r\nhalf 1\n";
+    let head =
+        "POST /api/v1/import/prometheus HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1000\r\n\r\nhalf 1\n";
     stream.write_all(head.as_bytes())?;
     stream.shutdown(std::net::Shutdown::Write)?;
     let mut response = Vec::new();

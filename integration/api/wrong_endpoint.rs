@@ -23,7 +23,7 @@ async fn check_rejected(address: &str, path: &str, status: u16, expected_hint: &
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn rejects_wrong_ports_paths_and_origins() -> Result<()> {
+async fn rejects_wrong_ports_and_paths() -> Result<()> {
     let tricord = SingleProcess::start(BINARY).await?;
     check_rejected(tricord.otlp_grpc(), "/v1/traces", 415, "--otlp-http-listen").await?;
     check_rejected(tricord.rpc(), "/v1/traces", 415, "--otlp-http-listen").await?;
@@ -43,17 +43,6 @@ async fn rejects_wrong_ports_paths_and_origins() -> Result<()> {
     for path in ["/loki/api/v1/push/v1/logs", "/api/v1/write/v1/metrics"] {
         check_rejected(tricord.http(), path, 404, "/v1/metrics, /v1/traces and /v1/logs").await?;
     }
-
-    let origin = ("Origin", "http://dashboard.example");
-    let allows_cors = async |path: &str| -> Result<bool> {
-        let response = tricord.client().post(path, &[origin], "").await?;
-        Ok(response.headers.contains_key("access-control-allow-origin"))
-    };
-    ensure!(
-        allows_cors("/api/v1/query").await?,
-        "cross-origin queries must be allowed by default, as in Prometheus"
-    );
-    ensure!(!allows_cors("/api/v1/write").await?, "cross-origin writes must not be allowed by default");
     Ok(())
 }
 

@@ -192,8 +192,9 @@ async fn connect_and_write(address: String, n: usize) -> Result<TcpStream> {
     let mut stream = TcpStream::connect(address).await?;
     let body = format!("visited{{client=\"{n}\"}} 1\n");
     let length = body.len();
-    let head =
-        format!("POST /api/v1/import/prometheus HTTP/1.1\r\nHost: a\r\nContent-Length: {length}\r\n\r\n");
+    let head = format!(
+        "POST /api/v1/import/prometheus HTTP/1.1\r\nHost: localhost\r\nContent-Length: {length}\r\n\r\n"
+    );
     let request = head + &body;
     if n.is_multiple_of(2) {
         stream.write_all(&request.as_bytes()[..request.len() - 5]).await?;

@@ -103,7 +103,11 @@ async fn only_ui_files_are_public() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn administrative_requests_from_other_origins_are_rejected() -> Result<()> {
-    let flags = ["--proxy-enable-admin-api", "--proxy-cors-origins=*,https://portal.example"];
+    let flags = [
+        "--proxy-enable-admin-api",
+        "--proxy-cors-origins=*,https://portal.example",
+        "--external-url=https://obs.example/tricord",
+    ];
     let tricord = SingleProcess::builder(BINARY).flags(flags).start().await?;
     tricord.client().import("orders 7").await?;
     for (method, path) in [
@@ -131,6 +135,7 @@ async fn administrative_requests_from_other_origins_are_rejected() -> Result<()>
         vec![FOREIGN_ORIGIN, ("Sec-Fetch-Site", "same-origin")],
         vec![FOREIGN_ORIGIN, ("X-Forwarded-Host", "other.example")],
         vec![("Origin", "https://portal.example"), CROSS_SITE],
+        vec![("Origin", "https://obs.example")],
     ] {
         let response = send(tricord.http(), "POST", FLUSH_PATH, &headers).await?;
         response.success().with_context(|| format!("{headers:?}"))?;
@@ -147,8 +152,8 @@ async fn administrative_requests_from_other_origins_are_rejected() -> Result<()>
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn reads_and_ingestion_work_from_other_origins() -> Result<()> {
-    let flags = [format!("--ingester-cors-origins={}", FOREIGN_ORIGIN.1)];
+async fn reads_and_ingestion_work_from_listed_origins() -> Result<()> {
+    let flags = ["ingester", "proxy"].map(|role| format!("--{role}-cors-origins={}", FOREIGN_ORIGIN.1));
     let tricord = SingleProcess::builder(BINARY).flags(flags).start().await?;
     let client = tricord.client();
     let headers = [FOREIGN_ORIGIN, CROSS_SITE, ("Content-Type", "application/json")];

@@ -1,14 +1,15 @@
-//! Tests the defaults and warnings for settings that bypass authentication.
+//! Tests that the defaults admit neither other websites nor other users of the machine.
 
-use anyhow::{Result, ensure};
-use tokio::net::TcpStream;
-use tricord_testkit::{START_TIMEOUT, SingleProcess, TestClient, TestProcess, eventually, free_ports};
+use std::os::unix::fs::PermissionsExt;
+
+use anyhow::{Context, Result, ensure};
+use serde_json::json;
+use tricord_testkit::{START_TIMEOUT, SingleProcess, TestClient, eventually};
 
 use super::browsers::{send, write_auth_files};
 use super::sessions::QUERY_PATH;
 use crate::BINARY;
-
-const STATUS_PATH: &str = "/api/v1/status/cluster";
+use crate::faults::run_tricord;
 
 pub(crate) async fn wait_for_text(client: &TestClient, path: &str, expected: &str) -> Result<()> {
     eventually(START_TIMEOUT, || async {
@@ -19,52 +20,64 @@ pub(crate) async fn wait_for_text(client: &TestClient, path: &str, expected: &st
     .await
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn status_warns_if_any_website_can_query() -> Result<()> {
-    let tricord = SingleProcess::start(BINARY).await?;
-    wait_for_text(&tricord.client(), STATUS_PATH, "warning: any website").await
+async fn check_failure(args: &[&str], expected: &str) -> Result<()> {
+    let error = run_tricord(args).await.err().with_context(|| format!("{args:?} succeeded"))?;
+    ensure!(format!("{error:#}").contains(expected), "{error:#}");
+    Ok(())
 }
 
-/// Linux routes all of 127.0.0.0/8 to loopback, where only a wildcard listener accepts 127.0.0.2.
-#[cfg(target_os = "linux")]
 #[tokio::test(flavor = "multi_thread")]
-async fn image_keeps_rpc_on_loopback_with_authentication_unless_the_user_opens_it() -> Result<()> {
-    let dir = tempfile::tempdir()?;
-    let auth_flags = write_auth_files(dir.path())?.to_vec();
-    let [http, rpc, otlp_grpc, otlp_http] = free_ports()?;
-    let address = format!("127.0.0.1:{http}");
-    let client = TestClient::new(&address).with_basic_auth("operator", "secret");
-
-    let words = include_str!("../../deploy/Dockerfile").split_whitespace();
-    let variables = words.filter(|word| word.contains("_RPC_LISTEN=") || word.contains("_CORS_ORIGINS="));
-    let mut command: Vec<String> =
-        variables.map(|word| word.replace("7301", &rpc.to_string()).replace('"', "")).collect();
-    command.extend([
-        BINARY.to_owned(),
-        "all".to_owned(),
-        "--shards=1".to_owned(),
-        format!("--data-dir={}", dir.path().join("data").display()),
-        format!("--http-listen={address}"),
-        format!("--otlp-grpc-listen=127.0.0.1:{otlp_grpc}"),
-        format!("--otlp-http-listen=127.0.0.1:{otlp_http}"),
-    ]);
-
-    let opened = [auth_flags.clone(), vec![format!("--rpc-listen=0.0.0.0:{rpc}")]].concat();
-    for (flags, is_open, has_warning) in
-        [(Vec::new(), true, false), (auth_flags, false, false), (opened, true, true)]
-    {
-        let arguments = [command.clone(), flags].concat();
-        let mut process = TestProcess::start("tricord", "env".as_ref(), &arguments, &dir.path().join("log"))?;
-
-        wait_for_text(&client, STATUS_PATH, if has_warning { "warning: internal RPC" } else { "in sync" })
-            .await?;
-        let sample = format!("\ntricord_rpc_bypasses_authentication {}", u8::from(has_warning));
-        wait_for_text(&client, "/metrics", &sample).await?;
-        ensure!(TcpStream::connect(("127.0.0.2", rpc)).await.is_ok() == is_open, "{arguments:?}");
-
-        let response = send(&address, "GET", QUERY_PATH, &[("Origin", "https://other.example")]).await?;
-        ensure!(!response.headers.contains_key("access-control-allow-origin"), "{arguments:?}");
-        process.kill().await?;
+async fn single_process_admits_no_website_and_closes_rpc_with_sign_in() -> Result<()> {
+    let tricord = SingleProcess::builder(BINARY).flags(["--shards=1"]).start().await?;
+    for (address, method, path) in [
+        (tricord.http(), "GET", QUERY_PATH),
+        (tricord.http(), "POST", "/api/v1/import/prometheus"),
+        (tricord.otlp_http(), "POST", "/v1/logs"),
+        (tricord.otlp_grpc(), "POST", "/"),
+    ] {
+        for header in [("Origin", "https://other.example"), ("Host", "other.example")] {
+            let status = send(address, method, path, &[header]).await?.status;
+            ensure!(status == 403, "{method} {path} {header:?}: {status}");
+        }
     }
+
+    // Another user cannot read the secret, which has the same effect as a missing file.
+    let secret = tricord.data_dir().join("rpc.secret");
+    let copy = tricord.dir().join("copy");
+    assert_eq!(secret.metadata()?.permissions().mode() & 0o777, 0o600);
+    std::fs::rename(&secret, &copy)?;
+
+    let list_tokens = ["tenant", "tokens", "--metadata", tricord.rpc()];
+    run_tricord(&list_tokens).await?;
+
+    let settings =
+        json!({"administrator": {"name": "owner", "password": "a long password"}, "anonymous_writes": true});
+    tricord.client().put_json("/api/v1/admin/sign-in", &settings).await?.success()?;
+    check_failure(&list_tokens, "RPC secret is missing").await?;
+
+    let secret_flag = format!("--rpc-secret-file={}", copy.display());
+    run_tricord(&[&list_tokens[..], &[secret_flag.as_str()]].concat()).await?;
+
+    // A command finds the secret by itself.
+    std::fs::rename(&copy, &secret)?;
+    run_tricord(&list_tokens).await?;
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn cluster_process_with_authentication_needs_an_rpc_credential() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let [web_config, access] = write_auth_files(dir.path())?;
+
+    let args = ["proxy", "--metadata=127.0.0.1:1", "--http-listen=127.0.0.1:0", &web_config, &access];
+    check_failure(&args, "--rpc-secret-file").await?;
+
+    // A single process with sign-in must not open its port when it joins a cluster.
+    std::fs::write(dir.path().join("SIGN_IN"), "true")?;
+    let data_dir = format!("--data-dir={}", dir.path().display());
+    let listeners =
+        ["http", "rpc", "otlp-grpc", "otlp-http"].map(|name| format!("--{name}-listen=127.0.0.1:0"));
+    let mut args = vec!["all", "--metadata=127.0.0.1:1", data_dir.as_str()];
+    args.extend(listeners.iter().map(String::as_str));
+    check_failure(&args, "--rpc-secret-file").await
 }

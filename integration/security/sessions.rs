@@ -88,7 +88,8 @@ async fn session_is_valid_in_every_process_until_sign_out() -> Result<()> {
 #[tokio::test(flavor = "multi_thread")]
 async fn session_rejects_forged_requests_and_follows_its_credential() -> Result<()> {
     let dir = tempfile::tempdir()?;
-    let tricord = SingleProcess::builder(BINARY).flags(write_auth_files(dir.path())?).start().await?;
+    let builder = SingleProcess::builder(BINARY).flags(["--proxy-cors-origins=http://other.example"]);
+    let tricord = builder.flags(write_auth_files(dir.path())?).start().await?;
     let address = tricord.http();
     let reader = sign_in(address, &basic_auth("reader")).await?;
     let operator = sign_in(address, &basic_auth("operator")).await?;
@@ -105,7 +106,7 @@ async fn session_rejects_forged_requests_and_follows_its_credential() -> Result<
         ("GET", QUERY_PATH, vec![cookie, ("Authorization", &proxy_password)], 401),
         ("POST", SESSION_PATH, vec![cookie, UI_HEADER, ("Authorization", &proxy_password)], 401),
         ("GET", QUERY_PATH, vec![cookie], 401),
-        ("GET", QUERY_PATH, vec![cookie, UI_HEADER, ("Sec-Fetch-Site", "same-site")], 401),
+        ("GET", QUERY_PATH, vec![cookie, UI_HEADER, ("Sec-Fetch-Site", "same-site")], 403),
         ("POST", "/api/v1/changes", vec![cookie, UI_HEADER, ("Origin", "http://other.example")], 401),
         ("DELETE", SESSION_PATH, vec![cookie, ("Sec-Fetch-Site", "cross-site")], 403),
         ("POST", SESSION_PATH, vec![cookie, UI_HEADER], 400),

@@ -34,7 +34,7 @@ async fn stalled_clients_use_bounded_memory() -> Result<()> {
     // Each response is about 20 MB, because the lookback repeats every sample at each of the 961 steps.
     let now_s = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH)?.as_secs();
     let path = format!("/api/v1/query_range?query=many&start={now_s}&end={}&step=0.25", now_s + 240);
-    let request = format!("GET {path} HTTP/1.1\r\nHost: a\r\n\r\n");
+    let request = format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n\r\n");
     let mut stalled = Vec::new();
     for _ in 0..60 {
         let mut stream = TcpStream::connect(tricord.http())?;
@@ -115,7 +115,8 @@ async fn stalled_tail_keeps_its_lines_reserved() -> Result<()> {
 
     // The template expands the lines to 20 MB, which exceeds the socket buffers.
     let query = "%7Bapp=%22a%22%7D%7Cline_format+%22%7B%7Brepeat+200+__line__%7D%7D%22";
-    let request = format!("GET /api/v1/logs/tail?limit=1000&query={query} HTTP/1.1\r\nHost: a\r\n\r\n");
+    let request =
+        format!("GET /api/v1/logs/tail?limit=1000&query={query} HTTP/1.1\r\nHost: localhost\r\n\r\n");
     let mut stream = TcpStream::connect(tricord.http())?;
     stream.set_read_timeout(Some(TIMEOUT))?;
     stream.write_all(request.as_bytes())?;

@@ -72,9 +72,8 @@ pub struct Config {
     /// Enables the endpoints that delete series, log lines, traces, profiles and expired data, such as
     /// /api/v1/admin/tsdb/delete_series and /loki/api/v1/delete. Also allows changes to write relabeling rules.
     pub enable_admin_api: bool,
-    /// Origins whose web pages may read query responses (CORS), such as `https://app.example`. `*` is a
-    /// wildcard. As in Prometheus, all origins are allowed by default. Cross-origin requests cannot send
-    /// cookies.
+    /// Origins whose web pages may send queries (CORS), such as `https://app.example`. `*` is a wildcard. The web
+    /// UI and Grafana need none. Cross-origin requests cannot send cookies.
     pub cors_origins: Vec<String>,
     /// Per-service overrides for the links from stack traces to source code, such as [{service: cart,
     /// build_path_prefix: /opt/cart, replacement: services/cart}]. By default, links are built from the
@@ -123,7 +122,7 @@ impl Default for Config {
             delayed_name_removal: false,
             start_timestamps: false,
             enable_admin_api: false,
-            cors_origins: vec!["*".to_owned()],
+            cors_origins: Vec::new(),
             source_links: Vec::new(),
             entity_definitions: PathBuf::new(),
             rpc_id_attribute: String::new(),

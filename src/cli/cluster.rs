@@ -25,6 +25,7 @@ use tricord_wire::proto::metadata as pb;
 
 use crate::cli::backup;
 use crate::config::Settings;
+use crate::server::rpc_secret;
 
 /// Timeout for a metadata member to respond to the reachability probe.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -61,6 +62,7 @@ pub(crate) async fn run(command: ClusterCommand, settings: &Settings) -> Result<
     let addresses = metadata_addresses(settings);
     match &command {
         ClusterCommand::Backup(arguments) if !arguments.data_nodes.is_empty() => {
+            rpc_secret::discover(&arguments.data_nodes).await;
             return backup::create::run_without_metadata(arguments).await;
         }
         // Scheduled backups retry while the metadata group is unreachable, so they skip the probe.
@@ -70,7 +72,7 @@ pub(crate) async fn run(command: ClusterCommand, settings: &Settings) -> Result<
         ClusterCommand::Backups(arguments) => return backup::list::run(arguments).await,
         ClusterCommand::Certificates(arguments) => return certificates::run(arguments),
         // `init` waits for the members, which may still be starting.
-        ClusterCommand::Init(_) => {}
+        ClusterCommand::Init(_) => rpc_secret::discover(&addresses).await,
         _ => ensure_metadata_reachable(&addresses).await?,
     }
     let cluster = ClusterHandle::connect(&addresses)?;
@@ -99,7 +101,7 @@ pub(crate) async fn run(command: ClusterCommand, settings: &Settings) -> Result<
 
 /// Returns the addresses of the metadata members: `--metadata` if set, otherwise the RPC address of a single
 /// process.
-fn metadata_addresses(settings: &Settings) -> Vec<String> {
+pub(crate) fn metadata_addresses(settings: &Settings) -> Vec<String> {
     match settings.metadata.as_slice() {
         [] => vec![client::connect_address(&settings.rpc_listen)],
         configured => configured.to_vec(),
@@ -118,7 +120,11 @@ async fn find_unreachable_reason(address: &str) -> Result<Option<String>> {
     let member = TcpDialer.metadata(address)?;
     // A member responds to this request in any state. An older version rejects it as invalid, which also
     // shows that it is reachable.
-    Ok(match timeout(CONNECT_TIMEOUT, member.raft(identity_request())).await {
+    let probe = async {
+        rpc_secret::discover(&[address.to_owned()]).await;
+        member.raft(identity_request()).await
+    };
+    Ok(match timeout(CONNECT_TIMEOUT, probe).await {
         Ok(Err(error)) if error.kind != ErrorKind::Invalid => Some(error.to_string()),
         Ok(_) => None,
         Err(_) => Some(format!("timed out after {} s", CONNECT_TIMEOUT.as_secs())),

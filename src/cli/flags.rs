@@ -125,9 +125,11 @@ fn with_demo_flags(command: Command) -> Command {
 fn with_listed_settings(mut group: Command, commands: &[(&'static str, &[&str])]) -> Command {
     for (name, paths) in commands {
         group = group.mut_subcommand(name, |command| {
-            // Every subcommand calls other processes and therefore needs `rpc_tls`.
-            let is_accepted =
-                |setting: &&SettingSpec| setting.path == "rpc_tls" || paths.contains(&setting.path.as_str());
+            // Every subcommand calls other processes and therefore needs their credentials.
+            let is_accepted = |setting: &&SettingSpec| {
+                let path = setting.path.as_str();
+                matches!(path, "rpc_tls" | "rpc_secret_file") || paths.contains(&path)
+            };
             let accepted = settings::all().iter().filter(is_accepted);
             command.arg(config_file_flag()).args(accepted.flat_map(flags_with_aliases))
         });

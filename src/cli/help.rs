@@ -57,7 +57,8 @@ const COMMON_SETTINGS: &[CommonSetting] = &[
 ];
 
 /// The flags that client commands share, and that their summaries omit.
-const CONNECTION_FLAGS: &[&str] = &["config", "token_file", "ca_file", "insecure", "rpc_tls"];
+const CONNECTION_FLAGS: &[&str] =
+    &["config", "token_file", "ca_file", "insecure", "rpc_tls", "rpc_secret_file"];
 
 /// Returns the heading under which `--help` lists a setting.
 pub(super) fn topic(setting: &SettingSpec) -> &'static str {
@@ -78,7 +79,7 @@ pub(super) fn topic(setting: &SettingSpec) -> &'static str {
 
 fn shared_setting_topic(path: &str) -> &'static str {
     match path {
-        "web_config" | "access" | "rpc_tls" => "Security",
+        "web_config" | "access" | "rpc_tls" | "rpc_secret_file" | "rpc_secret_optional" => "Security",
         "scrape_config" | "log_rules" | "trace_rules" | "traces_full_retention" => "Scraping and processing",
         "rule_files"
         | "alertmanager"

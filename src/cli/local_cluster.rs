@@ -28,7 +28,7 @@ use crate::cli::{self, ParentArguments};
 use crate::config::CliOverrides;
 use crate::config::Settings;
 use crate::config::web_config;
-use crate::server::{data_dir, reload};
+use crate::server::{data_dir, reload, rpc_secret};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -105,14 +105,24 @@ fn settings_from_flags(flags: &[String]) -> Result<Settings> {
 
 /// Runs the cluster until shutdown.
 pub(crate) async fn run(arguments: &LocalClusterArguments, shutdown: Shutdown) -> Result<()> {
-    let topology = ClusterTopology::new(arguments)?;
-    let settings = settings_from_flags(&arguments.flags)?;
+    let mut topology = ClusterTopology::new(arguments)?;
+    let mut settings = settings_from_flags(&arguments.flags)?;
     // This process also makes RPCs to its children.
     web_config::load_rpc_tls(&settings.rpc_tls)?;
     if arguments.add_node {
         return add::request_node(&topology.dir).await;
     }
     let _lock = data_dir::lock(&topology.dir)?;
+
+    let may_require_auth =
+        [&settings.web_config, &settings.access].iter().any(|path| !path.as_os_str().is_empty());
+    if may_require_auth && !rpc_secret::has_rpc_credential(&settings) {
+        settings.rpc_secret_file = topology.dir.join(rpc_secret::SECRET_FILE);
+        rpc_secret::read_or_create(&settings.rpc_secret_file)?;
+        topology.flags.push(format!("--rpc-secret-file={}", settings.rpc_secret_file.display()));
+    }
+    rpc_secret::load(&settings)?;
+
     let list_path = topology.dir.join("cluster.json");
     remove_process_list(&list_path)?;
     let processes = plan::processes(&topology);

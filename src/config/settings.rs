@@ -148,6 +148,14 @@ pub struct Settings {
     /// Reloaded when the file or a certificate changes.
     #[schemars(extend("x-value" = "FILE"))]
     pub(crate) rpc_tls: PathBuf,
+    /// File with a secret of at least 32 characters that all processes of a cluster and its commands present on the RPC
+    /// port. If clients must authenticate, a cluster needs this or rpc_tls. A single process creates rpc.secret in
+    /// data_dir.
+    #[schemars(extend("x-value" = "FILE"))]
+    pub(crate) rpc_secret_file: PathBuf,
+    /// Send the RPC secret, but accept calls without it. Set this only while a rolling restart introduces or replaces
+    /// the secret.
+    pub(crate) rpc_secret_optional: bool,
     /// Data directory of data nodes and metadata members.
     #[schemars(extend("x-value" = "DIR"))]
     pub(crate) data_dir: PathBuf,
@@ -179,9 +187,6 @@ pub struct Settings {
     /// Size of the stored data on each data node above which the oldest days expire, such as 500GiB; 0 is
     /// unlimited. A new value deletes data only after querier.retention_grace.
     pub(crate) retention_size: ByteSize,
-    /// Whether a file, variable or flag sets `rpc_listen` or `advertise`.
-    #[serde(skip)]
-    pub(crate) has_explicit_rpc_address: bool,
     /// Whether a file, variable or flag sets `shards`.
     #[serde(skip)]
     pub(crate) has_explicit_shards: bool,
@@ -269,6 +274,8 @@ impl Default for Settings {
             external_url: String::new(),
             rpc_listen: "127.0.0.1:7301".into(),
             rpc_tls: PathBuf::new(),
+            rpc_secret_file: PathBuf::new(),
+            rpc_secret_optional: false,
             data_dir: "./tricord-data".into(),
             metadata: Vec::new(),
             advertise: String::new(),
@@ -279,7 +286,6 @@ impl Default for Settings {
             shards: 64,
             retention: HumanDuration::from_days(30),
             retention_size: ByteSize::default(),
-            has_explicit_rpc_address: false,
             has_explicit_shards: false,
             has_explicit_retention: false,
             has_explicit_traces_full_retention: false,

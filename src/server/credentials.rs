@@ -18,8 +18,8 @@ use crate::server::process::ProcessContext;
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(2);
 const SIGN_IN_FILE: &str = "SIGN_IN";
 
-/// Returns whether sign-in was turned on through the API when the data directory was last used. This selects the default
-/// RPC address, which must be known before the metadata group starts.
+/// Returns whether sign-in was turned on through the API when the data directory was last used. The RPC port must know
+/// this before the metadata group starts.
 pub(super) fn had_sign_in(data_dir: &Path) -> bool {
     json_file::read(&data_dir.join(SIGN_IN_FILE)).map_or(true, |stored| stored.unwrap_or(false))
 }

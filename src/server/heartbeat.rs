@@ -40,7 +40,7 @@ pub(crate) fn start(
     digests.add_settings(role, &process.settings);
     let skips_inspection = process.settings.rules.inspection_interval.is_zero();
 
-    let exposure = ExposureMonitor::new(role, process);
+    let exposure = ExposureMonitor::new(process);
     let client_auth = process.client_auth.clone();
     let shutdown = process.frontend_shutdown.clone();
     let report = move || {

@@ -22,6 +22,7 @@ use tricord_telemetry::TelemetryBuffers;
 
 use crate::build_info;
 use crate::config::Settings;
+use crate::server::browser_policy::ListenerPolicy;
 use crate::server::reload::{self, FileReloader};
 use crate::server::role::ProcessRole;
 use crate::server::shared_settings::SettingDigests;
@@ -105,6 +106,7 @@ impl ProcessContext {
             telemetry_buffers: TelemetryBuffers::new(TELEMETRY_BUFFER_CAPACITY, &metrics),
             client_auth: Authenticator::with_path_normalizer(normalize_path::normalize_uri)
                 .with_metrics(&metrics)
+                .with_browser_policy(Arc::new(ListenerPolicy::new(&settings, false)))
                 .with_routes(routes::find),
             peer_auth: Authenticator::for_peers(rpc_authorization::is_authorized)
                 .with_routes(rpc_authorization::find_audited_route),

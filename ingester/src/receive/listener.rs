@@ -172,7 +172,7 @@ impl ProtocolListener {
             ProtocolSockets::Pinpoint(tcp) => {
                 let routes: Router = pinpoint::routes().with_state(context("pinpoint"));
                 // Without credentials, a client must not be able to choose its tenant.
-                let fixed_tenant = Authenticator::default().for_agent_listener(Some(tenant));
+                let fixed_tenant = web.without_credentials().for_agent_listener(Some(tenant));
                 serve_grpc(tcp, routes.into(), shutdown, fixed_tenant).await?;
             }
             ProtocolSockets::Cat(tcp) => cat::serve(context("cat"), tcp).await,

@@ -68,8 +68,7 @@ async fn send_headers_slowly(address: String) -> Result<()> {
 
 /// Sends the start of a request body, then waits for the server's response to the stall.
 async fn stall_in_body(address: String) -> Result<()> {
-    let head =
-        "POST /api/v1/import/prometheus HTTP/1.1\r\nHost: x\r\nContent-Length: 1000000\r\n\r\nhalf 1\n";
+    let head = "POST /api/v1/import/prometheus HTTP/1.1\r\nHost: localhost\r\nContent-Length: 1000000\r\n\r\nhalf 1\n";
     let mut stream = connect_and_send(&address, head.as_bytes()).await?;
     let mut response = [0; 10];
     stream.read_exact(&mut response).await?;
@@ -149,7 +148,7 @@ async fn slow_and_abusive_clients_do_not_block_others() -> Result<()> {
         }
     }
     // These clients never read their responses.
-    let pipelined_requests = b"GET /metrics HTTP/1.1\r\nHost: x\r\n\r\n".repeat(500);
+    let pipelined_requests = b"GET /metrics HTTP/1.1\r\nHost: localhost\r\n\r\n".repeat(500);
     for _ in 0..20 {
         open_connections.push(connect_and_send(tricord.http(), &pipelined_requests).await?);
     }

@@ -28,6 +28,8 @@ secret_key_file: /etc/tricord/secret.key
 external_url: https://tricord.example
 rpc_listen: 127.0.0.1:4
 rpc_tls: /etc/tricord/rpc.yaml
+rpc_secret_file: /etc/tricord/rpc.secret
+rpc_secret_optional: true
 data_dir: /srv/tricord
 metadata: [a:1, b:2]
 advertise: here:4
@@ -159,7 +161,7 @@ proxy:
   delayed_name_removal: true
   start_timestamps: true
   enable_admin_api: true
-  cors_origins: []
+  cors_origins: [https://c.example]
   source_links: [{ service: shop, build_path_prefix: /opt/shop }]
   max_snapshots: 7
   max_snapshot_bytes: 3GiB

@@ -1,9 +1,8 @@
 //! Serves MCP at `/mcp`, over stateless Streamable HTTP.
 //!
 //! The listener has already authenticated the request, authorized it as a read of its tenant and checked its
-//! `Origin`. The tools then call the proxy's router in process, as that tenant.
+//! origin and host. The tools then call the proxy's router in process, as that tenant.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 
 use async_trait::async_trait;
@@ -36,20 +35,9 @@ pub struct EndpointConfig {
     pub external_url: Option<Uri>,
     /// Whether the listener uses TLS.
     pub has_tls: bool,
-    /// Whether to reject requests for host names other than `localhost` and the host of `external_url`. This
-    /// prevents DNS rebinding, in which a website resolves its own name to the loopback address.
-    pub should_check_host: bool,
 }
 
 impl EndpointConfig {
-    fn is_allowed_host(&self, host: &str) -> bool {
-        let external_host = self.external_url.as_ref().and_then(Uri::host);
-        !self.should_check_host
-            || host.eq_ignore_ascii_case("localhost")
-            || host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok()
-            || external_host.is_some_and(|external| host.eq_ignore_ascii_case(external))
-    }
-
     /// Returns the base URL of links, without credentials.
     fn base_url(&self, requested: &Authority) -> String {
         let external = self.external_url.as_ref().filter(|url| url.authority().is_some());
@@ -75,14 +63,6 @@ async fn handle(State(state): State<Arc<EndpointState>>, request: Request) -> Re
     let Some(authority) = requested_authority(request.headers(), request.uri()) else {
         return (StatusCode::BAD_REQUEST, "missing or invalid Host header\n").into_response();
     };
-    if !state.config.is_allowed_host(authority.host()) {
-        let message = format!(
-            "the host {:?} is not allowed, to prevent DNS rebinding; behind a reverse proxy, set \
-             --external-url to the URL that clients use\n",
-            authority.host()
-        );
-        return (StatusCode::FORBIDDEN, message).into_response();
-    }
     let headers = forwarded_headers(request.headers());
     let tenant =
         headers.get(Tenant::HEADER).and_then(|name| name.to_str().ok()).unwrap_or_default().to_owned();
@@ -149,26 +129,14 @@ impl ApiBackend for RouterBackend {
 mod tests {
     use super::*;
 
-    fn config(external_url: &str, should_check_host: bool) -> EndpointConfig {
-        EndpointConfig { external_url: external_url.parse().ok(), has_tls: false, should_check_host }
-    }
-
-    #[test]
-    fn allows_only_hosts_that_a_website_cannot_control() {
-        let checked = config("https://obs.example/tricord", true);
-        for host in ["localhost", "127.0.0.1", "[::1]", "OBS.example"] {
-            assert!(checked.is_allowed_host(host), "{host}");
-        }
-        for host in ["other.example", "localhost.other.example", "127.0.0.1.other.example"] {
-            assert!(!checked.is_allowed_host(host), "{host}");
-            assert!(config("", false).is_allowed_host(host), "{host}");
-        }
+    fn config(external_url: &str) -> EndpointConfig {
+        EndpointConfig { external_url: external_url.parse().ok(), has_tls: false }
     }
 
     #[test]
     fn links_use_the_external_url_without_credentials() {
         let requested = Authority::from_static("proxy:7300");
-        assert_eq!(config("", false).base_url(&requested), "http://proxy:7300");
-        assert_eq!(config("https://a:b@obs.example/t", false).base_url(&requested), "https://obs.example/t");
+        assert_eq!(config("").base_url(&requested), "http://proxy:7300");
+        assert_eq!(config("https://a:b@obs.example/t").base_url(&requested), "https://obs.example/t");
     }
 }

@@ -8,7 +8,9 @@ use axum::extract::Request;
 use axum::http::{Method, header};
 use axum::response::Response;
 use sha2::{Digest, Sha256};
-use tricord_auth::{AccessPolicy, Authenticator, BrowserPolicy, ClientName, RouteAccess, WebConfig};
+use tricord_auth::{
+    AccessPolicy, Authenticator, BrowserPolicy, ClientName, OriginScope, RouteAccess, WebConfig,
+};
 use tricord_model::{Tenant, TokenCredential};
 
 use crate::routes;
@@ -143,7 +145,7 @@ async fn agent_listener_requires_write() {
         ("POST /skywalking.v3.ManagementService/keepAlive", "unknown", 401),
         ("POST /v1/traces", "web", 403),
     ] {
-        let response = send(&listener, route, &[("authentication", token), SHOP_ORIGIN]).await;
+        let response = send(&listener, route, &[("authentication", token)]).await;
         assert_eq!(response.status(), expected, "{route} {token}");
     }
 }
@@ -165,12 +167,17 @@ async fn session_cookie_gets_a_retryable_error_while_the_process_starts() {
     assert_eq!(send(&authenticator(), "GET /api/v1/whoami", &headers[..1]).await.status(), 401);
 }
 
+/// Allows the shop's origin for one scope.
 #[derive(Debug)]
-struct SameOriginPolicy;
+struct ShopPolicy(OriginScope);
 
-impl BrowserPolicy for SameOriginPolicy {
-    fn is_trusted_origin(&self, _: &str) -> bool {
-        false
+impl BrowserPolicy for ShopPolicy {
+    fn allows_origin(&self, origin: &str, scope: OriginScope) -> bool {
+        origin == SHOP_ORIGIN.1 && scope == self.0
+    }
+
+    fn is_own_host(&self, host: &str) -> bool {
+        host == "obs.example"
     }
 
     fn redirect(&self, _: &Request) -> Option<Response> {
@@ -185,8 +192,7 @@ async fn send_to_proxy(route: &str, token: &str, header: (&str, &str)) -> (u16, 
         let hash = hex::encode(Sha256::digest(name));
         format!("{name}: {{sha256: [{hash}], tenants: [shop, pay], rights: [{rights}]}}")
     });
-    let authenticator =
-        Authenticator::default().with_routes(routes::find).with_browser_policy(Arc::new(SameOriginPolicy));
+    let authenticator = Authenticator::default().with_routes(routes::find);
     authenticator.set_access(AccessPolicy::parse(&format!("tokens: {{{}}}", tokens.join(", "))).unwrap());
     let (method, path) = route.split_once(' ').unwrap();
     let request = Request::builder().method(method).uri(path).header(header.0, header.1);
@@ -220,8 +226,8 @@ async fn only_links_are_public_and_allowed_across_origins() {
         ("GET /on-call/acknowledge?token=a", 200),
         ("POST /on-call/acknowledge?token=a", 200),
         ("GET /alertmanager", 200),
-        ("GET /on-call/acknowledge/other", 401),
-        ("GET /alertmanager/api/v2/alerts", 401),
+        ("GET /on-call/acknowledge/other", 403),
+        ("GET /alertmanager/api/v2/alerts", 403),
         ("POST /alertmanager/api/v2/alerts", 403),
         ("POST /api/v1/on-call/webhook/default", 403),
         ("DELETE /api/v1/on-call/overrides/1", 403),
@@ -231,6 +237,64 @@ async fn only_links_are_public_and_allowed_across_origins() {
             expected,
             "{route}"
         );
+    }
+}
+
+#[tokio::test]
+async fn origin_is_allowed_only_for_the_routes_of_its_setting() {
+    let scopes = [
+        (OriginScope::Query, "GET /loki/api/v1/tail"),
+        (OriginScope::Ingestion, "POST /api/v1/import/prometheus"),
+        (OriginScope::Administration, "POST /api/v1/admin/flush"),
+    ];
+    for (listed, _) in scopes {
+        let open = Authenticator::default().with_routes(routes::find);
+        let open = open.with_browser_policy(Arc::new(ShopPolicy(listed)));
+
+        for (scope, route) in scopes {
+            let status = send(&open, route, &[SHOP_ORIGIN]).await.status();
+            assert_eq!(status.is_success(), scope == listed, "{listed:?}: {route}");
+            assert_eq!(send(&open, route, &[("origin", "https://other.example")]).await.status(), 403);
+        }
+    }
+}
+
+#[tokio::test]
+async fn other_sites_can_link_to_a_query_but_cannot_load_it() {
+    let open = Authenticator::default().with_routes(routes::find);
+    for (route, mode, expected) in [
+        ("GET /api/v1/query", "navigate", 200_u16),
+        ("GET /api/v1/query", "no-cors", 403),
+        ("POST /api/v1/import/prometheus", "navigate", 403),
+    ] {
+        let headers = [("sec-fetch-site", "cross-site"), ("sec-fetch-mode", mode)];
+        assert_eq!(send(&open, route, &headers).await.status(), expected, "{route} {mode}");
+    }
+}
+
+#[tokio::test]
+async fn open_loopback_listener_accepts_only_its_own_hosts() {
+    let policy = || Arc::new(ShopPolicy(OriginScope::Query));
+    let open = Authenticator::default().with_routes(routes::find).with_browser_policy(policy());
+    let secured = authenticator().with_browser_policy(policy());
+
+    for (host, expected) in [
+        ("localhost:7300", 200_u16),
+        ("[::1]:7300", 200),
+        ("obs.example:443", 200),
+        ("other.example", 403),
+        ("localhost.other.example", 403),
+        ("127.0.0.1.other.example", 403),
+        ("not a host", 403),
+    ] {
+        let headers = [("host", host), ("authorization", "Bearer reader")];
+        for (listener, expected) in [
+            (open.with_loopback_listener(true), expected),
+            (open.with_loopback_listener(false), 200),
+            (secured.with_loopback_listener(true), 200),
+        ] {
+            assert_eq!(send(&listener, "GET /api/v1/query", &headers).await.status(), expected, "{host}");
+        }
     }
 }
 

@@ -29,6 +29,7 @@ use crate::browser_token;
 use crate::credentials::{CredentialLastUse, TokenTable};
 use crate::login::{Login, LoginError, request_tenant};
 use crate::oidc::FetchKeysFn;
+use crate::peer_secret::{PeerSecret, RPC_SECRET_FILE_HEADER, check_peer};
 use crate::refresh::{RefreshCoalescer, RefreshFuture};
 use crate::rejection::{AuthRejection, RejectionMetrics};
 use crate::route::{Route, RouteAccess, RouteLookup, RouteOption, has_option, required_access};
@@ -72,12 +73,13 @@ pub struct Authenticator {
     /// Normalizes the request path.
     normalize_path: Option<fn(&mut Uri)>,
     find_route: Option<RouteLookup>,
-    /// Set on a listener that serves the web UI.
+    /// Without a policy, no other origin is allowed, and hosts are not checked.
     browser_policy: Option<Arc<dyn BrowserPolicy>>,
     agent_listener: Option<AgentListener>,
     is_loopback_listener: bool,
     /// On the internal RPC port, authorizes calls by the roles in the peer's certificate.
     authorize_peer: Option<AuthorizeFn>,
+    peer_secret: Option<Arc<PeerSecret>>,
     rejections: RejectionMetrics,
 }
 
@@ -100,11 +102,23 @@ impl Authenticator {
         Self { authorize_peer: Some(may_call), ..Self::default() }
     }
 
+    /// Returns a clone for an RPC port that has a secret.
+    #[must_use]
+    pub fn with_peer_secret(&self, secret: PeerSecret) -> Self {
+        Self { peer_secret: Some(Arc::new(secret)), ..self.clone() }
+    }
+
     /// Returns whether plaintext connections are accepted although TLS is configured.
     #[must_use]
     pub fn accepts_plaintext(&self) -> bool {
         self.authorize_peer.is_some()
             && self.active.read().rules.tls.as_ref().is_none_or(ServerTls::is_client_cert_optional)
+    }
+
+    /// Returns whether an RPC port currently accepts callers that have neither a secret nor a certificate.
+    #[must_use]
+    pub fn accepts_any_peer(&self) -> bool {
+        self.accepts_plaintext() && !self.peer_secret.as_ref().is_some_and(|secret| (secret.is_required)())
     }
 
     /// Registers the counter of rejected requests in `metrics`. Later clones share the counter.
@@ -113,8 +127,7 @@ impl Authenticator {
         Self { rejections: RejectionMetrics::new(metrics), ..self }
     }
 
-    /// Returns a clone for a listener that serves the web UI. It checks the origin of administrative
-    /// requests and sends the redirects of `policy`.
+    /// Returns a clone that checks the origins and hosts of requests with `policy`, and sends its redirects.
     #[must_use]
     pub fn with_browser_policy(&self, policy: Arc<dyn BrowserPolicy>) -> Self {
         Self { browser_policy: Some(policy), ..self.clone() }
@@ -146,16 +159,18 @@ impl Authenticator {
         Self { normalize_path: None, ..self.clone() }
     }
 
+    /// Returns an authenticator for a protocol without credentials, which keeps only the browser policy.
+    #[must_use]
+    pub fn without_credentials(&self) -> Self {
+        Self { browser_policy: self.browser_policy.clone(), ..Self::default() }
+    }
+
     /// Returns a clone for a Jaeger or SkyWalking listener. Every request requires the write permission, and
     /// the `authentication` header counts as a bearer token. If `tenant` is set, it replaces the tenant header
     /// of every request, even if authentication is off.
     #[must_use]
     pub fn for_agent_listener(&self, tenant: Option<Tenant>) -> Self {
-        Self {
-            agent_listener: Some(AgentListener { tenant }),
-            browser_policy: None,
-            ..self.without_path_normalizer().for_writes()
-        }
+        Self { agent_listener: Some(AgentListener { tenant }), ..self.without_path_normalizer().for_writes() }
     }
 
     /// Replaces the rules. Open connections stay open, and the new rules apply to their requests.
@@ -209,6 +224,12 @@ impl Authenticator {
         let mut active = self.active.write();
         active.is_starting = true;
         active.may_enable_sign_in = true;
+    }
+
+    /// Returns whether it is still unknown if clients need credentials.
+    #[must_use]
+    pub fn is_undecided(&self) -> bool {
+        self.active.read().is_undecided()
     }
 
     /// Declares that the tokens are up to date.
@@ -353,6 +374,11 @@ impl Authenticator {
         if let Some(origin) = cors_origin {
             browser_token::add_cors_headers(response.headers_mut(), origin);
         }
+        if !is_grpc
+            && let Some(file) = self.peer_secret.as_ref().and_then(|secret| secret.file_header.clone())
+        {
+            response.headers_mut().insert(RPC_SECRET_FILE_HEADER, file);
+        }
         for (name, value) in &config.rules.headers {
             response.headers_mut().insert(name.clone(), value.clone());
         }
@@ -393,6 +419,23 @@ impl Authenticator {
         }
     }
 
+    /// Rejects a request that another website could have sent through a user's browser.
+    fn check_browser(&self, config: &ActiveConfig, request: &Request) -> Result<(), AuthRejection> {
+        let policy = self.browser_policy.as_deref();
+        if config.browser_token_origin(request).is_none() {
+            browser::check_origin(request, policy)?;
+        }
+
+        // DNS rebinding gives a website no credentials. A listener on another address has names that this process
+        // does not know, such as those of a Kubernetes Service.
+        let is_anonymous = !(config.requires_authentication() || config.is_undecided())
+            || (config.allows_anonymous_writes() && has_option(request, RouteOption::Ingestion));
+        match policy {
+            Some(policy) if self.is_loopback_listener && is_anonymous => browser::check_host(request, policy),
+            _ => Ok(()),
+        }
+    }
+
     /// Rejects a restricted change of the setup, or passes the restriction to the handler of a GET request.
     fn check_setup(&self, config: &ActiveConfig, request: &mut Request) -> Result<(), AuthRejection> {
         if has_option(request, RouteOption::Setup)
@@ -413,6 +456,9 @@ impl Authenticator {
         if required == RouteAccess::Probe {
             return Ok(request);
         }
+        if self.authorize_peer.is_some() {
+            check_peer(&request, self.peer_secret.as_deref())?;
+        }
         if let (Some(may_call), Some(PeerRoles(roles))) = (self.authorize_peer, request.extensions().get()) {
             let method = request.uri().path();
             return match may_call(roles, method) {
@@ -428,9 +474,7 @@ impl Authenticator {
         if let Some(listener) = &self.agent_listener {
             listener.prepare(&mut request)?;
         }
-        if let Some(policy) = self.browser_policy.as_deref() {
-            browser::check_origin(&request, policy)?;
-        }
+        self.check_browser(config, &request)?;
         if required == RouteAccess::Public {
             return Ok(request);
         }

@@ -76,7 +76,7 @@ impl From<AuthRejection> for LoginError {
         let message = rejection.message().to_owned();
         match rejection {
             AuthRejection::Unauthenticated => Self::Unauthenticated(message),
-            AuthRejection::Forbidden(_) => Self::Forbidden(message),
+            AuthRejection::Forbidden(_) | AuthRejection::UntrustedPeer(_) => Self::Forbidden(message),
             AuthRejection::Busy
             | AuthRejection::Unverifiable
             | AuthRejection::Starting

@@ -37,6 +37,8 @@ pub(crate) enum AuthRejection {
     Unauthenticated,
     /// The principal is not authorized, for the given reason. Clients drop their data.
     Forbidden(String),
+    /// The RPC secrets of the caller and the server differ, as the message describes. Callers try another process.
+    UntrustedPeer(&'static str),
     /// Too many password checks are pending. Clients retry.
     Busy,
     /// The source of tokens or keys is unreachable. Clients retry.
@@ -51,7 +53,7 @@ impl AuthRejection {
     /// Returns the value of the `reason` label.
     fn reason(&self) -> &'static str {
         match self {
-            Self::Unauthenticated => "unknown",
+            Self::Unauthenticated | Self::UntrustedPeer(_) => "unknown",
             Self::Forbidden(_) => "forbidden",
             Self::Busy | Self::Unverifiable | Self::Starting => "unjudged",
             Self::RateLimited(_) => "rate",
@@ -62,6 +64,7 @@ impl AuthRejection {
         match self {
             Self::Unauthenticated => "missing or invalid user name, password or token",
             Self::Forbidden(reason) => reason,
+            Self::UntrustedPeer(reason) => reason,
             Self::Busy => "too many pending password checks; retry later",
             Self::Unverifiable => {
                 "cannot verify the token because the metadata service or OIDC provider is unavailable; \
@@ -77,7 +80,9 @@ impl AuthRejection {
             Self::Unauthenticated => {
                 (StatusCode::UNAUTHORIZED, header::WWW_AUTHENTICATE, r#"Basic realm="tricord""#.to_owned())
             }
-            Self::Forbidden(reason) => return (StatusCode::FORBIDDEN, format!("{reason}\n")).into_response(),
+            Self::Forbidden(_) | Self::UntrustedPeer(_) => {
+                return (StatusCode::FORBIDDEN, format!("{}\n", self.message())).into_response();
+            }
             Self::Busy | Self::Unverifiable | Self::Starting => {
                 (StatusCode::SERVICE_UNAVAILABLE, header::RETRY_AFTER, "1".to_owned())
             }
@@ -92,7 +97,7 @@ impl AuthRejection {
     pub(crate) fn into_grpc_response(self) -> Response {
         let message = self.message();
         let status = match &self {
-            Self::Unauthenticated => tonic::Status::unauthenticated(message),
+            Self::Unauthenticated | Self::UntrustedPeer(_) => tonic::Status::unauthenticated(message),
             Self::Forbidden(_) => tonic::Status::permission_denied(message),
             // Collectors retry after `UNAVAILABLE`, but not after the other codes that would fit.
             Self::Busy | Self::Unverifiable | Self::Starting | Self::RateLimited(_) => {

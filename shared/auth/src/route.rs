@@ -37,7 +37,7 @@ pub enum RouteOption {
     Audited,
     /// The search is personal data, so the audit log has only its time range.
     PersonalSearch,
-    /// Pages from untrusted origins cannot send requests.
+    /// Pages from other origins can send requests only if their origin is listed, and not merely matched by `*`.
     SameOrigin,
     /// Without authentication, only a client on the server's machine may make changes. See [`crate::SetupRestriction`].
     Setup,

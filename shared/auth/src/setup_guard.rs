@@ -3,13 +3,9 @@
 //! Without authentication, every client counts as an administrator. These routes then accept only a user of the server's
 //! own machine, and not a website that this user visits, even if its host name resolves to a loopback address.
 
-use std::net::IpAddr;
-
 use axum::extract::Request;
-use axum::http::header;
-use axum::http::uri::Authority;
 
-use crate::browser::is_cross_origin;
+use crate::browser::{is_cross_origin, is_loopback_host, requested_host};
 
 const FORWARDING_HEADERS: [&str; 3] = ["forwarded", "via", "x-real-ip"];
 const FORWARDING_HEADER_PREFIX: &str = "x-forwarded-";
@@ -28,7 +24,7 @@ impl SetupRestriction {
             "the server listens on an address other than loopback"
         } else if request.headers().keys().any(|name| is_forwarding(name.as_str())) {
             "the request came through a reverse proxy"
-        } else if !has_loopback_host(request) {
+        } else if !requested_host(request).is_some_and(|host| is_loopback_host(&host)) {
             "the request's host is neither localhost nor a loopback address"
         } else if is_cross_origin(request) {
             "the request comes from another origin"
@@ -38,19 +34,6 @@ impl SetupRestriction {
         Some(Self(format!(
             "changes require authentication, because {problem}; start Tricord with --web-config or --access"
         )))
-    }
-}
-
-fn has_loopback_host(request: &Request) -> bool {
-    let is_loopback = |authority: &Authority| {
-        let host = authority.host().trim_matches(['[', ']']);
-        host.eq_ignore_ascii_case("localhost") || host.parse().is_ok_and(|ip: IpAddr| ip.is_loopback())
-    };
-
-    match request.headers().get(header::HOST) {
-        Some(host) => Authority::try_from(host.as_bytes()).is_ok_and(|authority| is_loopback(&authority)),
-        // HTTP/2 has no `Host` header.
-        None => request.uri().authority().is_some_and(is_loopback),
     }
 }
 

@@ -162,6 +162,7 @@ async fn serve_routes(
     limits: ServerLimits,
     authenticator: Authenticator,
 ) -> Result<(), Error> {
+    let authenticator = authenticator.with_loopback_listener(listener.local_addr()?.ip().is_loopback());
     let service = ConnectionService {
         routes,
         authenticator: authenticator.clone(),

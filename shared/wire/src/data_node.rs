@@ -11,6 +11,7 @@ use tonic::service::Routes;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status, Streaming};
 
+use crate::channel::{PeerChannel, SecretInterceptor};
 use crate::proto::datanode::data_node_client::DataNodeClient;
 use crate::proto::datanode::{self as pb, data_node_server};
 use crate::{Error, ErrorKind, MAX_MESSAGE_BYTES, agent_dictionary};
@@ -79,14 +80,14 @@ pub trait DataNode: Send + Sync + 'static {
 /// The gRPC client for a data node in another process.
 #[derive(Clone)]
 pub struct RemoteDataNode {
-    client: DataNodeClient<Channel>,
+    client: DataNodeClient<PeerChannel>,
 }
 
 impl RemoteDataNode {
     /// Creates a client on `channel`, which may connect lazily.
     #[must_use]
     pub fn new(channel: Channel) -> Self {
-        let client = DataNodeClient::new(channel)
+        let client = DataNodeClient::with_interceptor(channel, SecretInterceptor)
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
             .max_encoding_message_size(MAX_MESSAGE_BYTES);
         Self { client }

@@ -174,9 +174,10 @@ impl From<Status> for Error {
         let header = |key: &str| status.metadata().get(key).and_then(|value| value.to_str().ok());
         let explicit_kind = header(KIND_KEY).and_then(|name| name.parse().ok());
         // A status without the kind key comes from the transport. A failed or broken connection is reported
-        // as `Unavailable` or `Unknown`, and both can be retried on another node.
+        // as `Unavailable` or `Unknown`, and both can be retried on another node. So can a call to a process
+        // with another RPC secret.
         let transport_kind = match status.code() {
-            Code::Unknown => ErrorKind::Unavailable,
+            Code::Unknown | Code::Unauthenticated => ErrorKind::Unavailable,
             Code::ResourceExhausted | Code::OutOfRange => ErrorKind::Limit,
             // The transport reports an expired deadline as `Cancelled`. The code cannot mean a real
             // cancellation here, because a caller that cancels a call never receives its status.
@@ -229,6 +230,11 @@ mod tests {
         assert_eq!(Error::from(Status::cancelled("Timeout expired")).kind, ErrorKind::Timeout);
         let cancelled = Error::new(ErrorKind::Cancelled, "canceled by the caller");
         assert_eq!(Error::from(Status::from(cancelled)).kind, ErrorKind::Cancelled);
+    }
+
+    #[test]
+    fn call_to_a_process_with_another_secret_is_retried() {
+        assert!(Error::from(Status::unauthenticated("the RPC secret is wrong")).retryable());
     }
 
     #[test]

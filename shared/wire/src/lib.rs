@@ -14,7 +14,7 @@ mod error;
 mod metadata;
 mod resharder;
 
-pub use channel::{Connect, PeerConnection, connect_lazily};
+pub use channel::{Connect, PeerConnection, connect_lazily, has_rpc_secret, set_rpc_secret};
 pub use data_node::{DataNode, DataNodeServer, RemoteDataNode, ResponseStream};
 pub use error::{Error, ErrorKind};
 pub use metadata::{Metadata, MetadataServer, RemoteMetadata};

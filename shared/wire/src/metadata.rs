@@ -8,6 +8,7 @@ use tonic::service::Routes;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
+use crate::channel::{PeerChannel, SecretInterceptor};
 use crate::proto::metadata::metadata_client::MetadataClient;
 use crate::proto::metadata::{self as pb, metadata_server};
 use crate::{Error, MAX_MESSAGE_BYTES, ResponseStream};
@@ -114,14 +115,14 @@ metadata_service! {
 /// The gRPC client for a metadata member in another process.
 #[derive(Clone)]
 pub struct RemoteMetadata {
-    client: MetadataClient<Channel>,
+    client: MetadataClient<PeerChannel>,
 }
 
 impl RemoteMetadata {
     /// Creates a client on `channel`, which may connect lazily.
     #[must_use]
     pub fn new(channel: Channel) -> Self {
-        let client = MetadataClient::new(channel)
+        let client = MetadataClient::with_interceptor(channel, SecretInterceptor)
             .max_decoding_message_size(MAX_MESSAGE_BYTES)
             .max_encoding_message_size(MAX_MESSAGE_BYTES);
         Self { client }

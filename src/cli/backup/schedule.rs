@@ -14,9 +14,10 @@ use tricord_runtime::Metrics;
 
 use super::create::{BackupArguments, create_from_arguments, print_summary, wait_for_map};
 use super::{REPORTER, open_location};
+use crate::cli::cluster::metadata_addresses;
 use crate::config::{AccessFile, Settings, WebConfigFile, web_config};
-use crate::server::auth;
 use crate::server::process::ProcessContext;
+use crate::server::{auth, rpc_secret};
 
 /// The delay after the first failure. It doubles with each further failure.
 const INITIAL_BACKOFF: Duration = Duration::from_secs(60);
@@ -89,6 +90,9 @@ pub(crate) async fn run(
     let backup_loop = async {
         let mut failures = 0;
         loop {
+            // The server may have been down before.
+            rpc_secret::discover(&metadata_addresses(settings)).await;
+
             let wait = match backup_if_due(cluster, arguments, interval, &metrics).await {
                 Ok(wait) => {
                     failures = 0;

@@ -42,7 +42,6 @@ impl LocalServer {
             ("otlp_grpc_listen", ANY_PORT),
             ("otlp_http_listen", ANY_PORT),
             ("log", "warn"),
-            ("proxy.cors_origins", ""),
             // The data is small and disposable, and both settings shorten the time to load it.
             ("shards", "8"),
             ("querier.fsync", "interval"),

@@ -55,16 +55,13 @@ pub fn load(sources: &SettingsSources<'_>) -> Result<Settings> {
     let overrides = Value::Object(overrides);
 
     // `Figment::extract` would compile the deserializers of all settings for several source types.
-    let explicit = layers.merge(Serialized::defaults(&overrides));
-    let has_explicit_rpc_address = explicit.contains("rpc_listen") || explicit.contains("advertise");
-    let merged = explicit.join(Serialized::defaults(default_overrides(sources)?)).find_value("")?;
+    let merged = layers.merge(Serialized::defaults(&overrides)).find_value("")?;
     let mut settings: Settings = merged.deserialize().map_err(|error| {
         let path = error.path.clone();
         let is_from_file = overrides.pointer(&format!("/{}", path.join("/"))).is_none() && !path.is_empty();
         let text = if is_from_file { file_text.as_str() } else { "" };
         tricord_yaml::Error::at_path(text, path.iter().map(String::as_str), describe_error(error).to_string())
     })?;
-    settings.has_explicit_rpc_address = has_explicit_rpc_address;
     settings.has_explicit_shards = merged.find_ref("shards").is_some();
     settings.has_explicit_retention = merged.find_ref("retention").is_some();
     settings.has_explicit_traces_full_retention = merged.find_ref("traces_full_retention").is_some();
@@ -74,23 +71,6 @@ pub fn load(sources: &SettingsSources<'_>) -> Result<Settings> {
 
     settings.validate()?;
     Ok(settings)
-}
-
-/// Returns the defaults that an image or a launcher replaces with `TRICORD_DEFAULT_…` variables.
-fn default_overrides(sources: &SettingsSources<'_>) -> Result<Value> {
-    let mut defaults = Map::new();
-    for setting in all() {
-        let variable = default_variable_name(setting);
-        if let Some(text) = (sources.environment)(&variable) {
-            let value = setting.parse(&text).with_context(|| format!("environment variable {variable}"))?;
-            insert_at_path(&mut defaults, &setting.path, value);
-        }
-    }
-    Ok(Value::Object(defaults))
-}
-
-fn default_variable_name(setting: &SettingSpec) -> String {
-    variable_name(&format!("default.{}", setting.path))
 }
 
 /// Converts a deserialization error to a message that names the invalid setting.
@@ -115,8 +95,7 @@ fn describe_error(error: figment::Error) -> anyhow::Error {
 pub(crate) fn unknown_variables(names: impl Iterator<Item = String>) -> Vec<String> {
     const NON_SETTING_VARIABLES: [&str; 5] =
         ["TRICORD_CONFIG", "TRICORD_URL", "TRICORD_TENANT", "TRICORD_CACHE", "TRICORD_VENV"];
-    let mut known: Vec<String> = all().iter().flat_map(SettingSpec::names).map(variable_name).collect();
-    known.extend(all().iter().map(default_variable_name));
+    let known: Vec<String> = all().iter().flat_map(SettingSpec::names).map(variable_name).collect();
 
     let is_from_kubernetes = |name: &str| {
         name.ends_with("_SERVICE_HOST")

@@ -13,9 +13,6 @@ This page lists all settings. Every setting has a default and can be set in thre
 2. An environment variable that starts with `TRICORD_`.
 3. A flag, before or after the command. If a flag is repeated, the last value applies.
 
-A variable that starts with `TRICORD_DEFAULT_` replaces only the default. The container image uses this for `rpc_listen` and
-`proxy.cors_origins`.
-
 ```yaml
 # tricord.yaml: a data node of a cluster, started with `tricord querier --config tricord.yaml`
 data_dir: /var/lib/tricord

@@ -487,15 +487,6 @@ spec:
             description: Changes to {{ $labels.kind }} objects do not take effect.
             runbook_url: docs/reference/runbook.md#tricordoperatorwatchfailing
 
-        - alert: TricordRpcUnauthenticated
-          expr: max by (job) (tricord_rpc_bypasses_authentication) > 0
-          for: 1h
-          labels: {severity: warning}
-          annotations:
-            summary: Internal RPC bypasses authentication
-            description: Anyone who can reach the RPC port can read all data and create administrator tokens.
-            runbook_url: docs/reference/runbook.md#tricordrpcunauthenticated
-
         - alert: TricordCertificateEnds
           expr: >-
             (label_replace(tricord_web_certificate_end_timestamp_seconds > 0, "file", "web_config", "", "")

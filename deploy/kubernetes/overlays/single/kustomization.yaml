@@ -15,9 +15,8 @@ configMapGenerator:
       - TRICORD_HTTP_LISTEN=0.0.0.0:7300
       - TRICORD_OTLP_GRPC_LISTEN=0.0.0.0:4317
       - TRICORD_OTLP_HTTP_LISTEN=0.0.0.0:4318
-      # These are only defaults, so the RPC port stays on loopback if clients must authenticate.
-      - TRICORD_DEFAULT_RPC_LISTEN=0.0.0.0:7301
-      - TRICORD_DEFAULT_ADVERTISE=tricord:7301
+      - TRICORD_RPC_LISTEN=0.0.0.0:7301
+      - TRICORD_ADVERTISE=tricord:7301
       - TRICORD_DATA_DIR=/var/lib/tricord
       - TRICORD_LOG_FORMAT=json
 images:
