@@ -243,6 +243,14 @@ async fn check_json(fixture: &ApiFixture) -> Result<()> {
         ensure!(response["series"][0]["points"] == points && response["series"][1].is_null(), "{response}");
     }
 
+    // An exemplar is the largest profile of its point, and its ID selects that profile.
+    let request = fixture.json_request(json!({ "step": 120, "exemplarType": "EXEMPLAR_TYPE_INDIVIDUAL" }));
+    let response = fixture.call_json("SelectSeries", request).await?;
+    let exemplar = &response["series"][0]["points"][0]["exemplars"][0];
+    let request = fixture.json_request(json!({ "profileIdSelector": [exemplar["profileId"]] }));
+    let graph = fixture.call_json("SelectMergeStacktraces", request).await?;
+    ensure!(exemplar["value"] == "70" && graph["flamegraph"]["total"] == "70", "{response} {graph}");
+
     let call_site = json!({ "call_site": [{ "name": "main" }, { "name": "idle" }] });
     let request = json!({ "profile_typeID": CPU, "label_selector": "{}", "stackTraceSelector": call_site });
     let profile = fixture.call_json("SelectMergeProfile", request).await?;

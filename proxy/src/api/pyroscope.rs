@@ -1,8 +1,8 @@
 //! The query APIs for profiles: Pyroscope's, as Grafana's data source and Profiles Drilldown call it, and
 //! Tricord's own below `/api/v1/profiles`.
 //!
-//! The handlers are in `querier` (Connect), `flamebearer` (`/pyroscope/render`) and `native`. The engine
-//! returns whole call trees. `graph` aligns and prunes them, and `levels`, `report` and `pprof` convert the
+//! The handlers are in `querier` and `series` (Connect), `flamebearer` (`/pyroscope/render`) and `native`. The
+//! engine returns whole call trees. `graph` aligns and prunes them, and `levels`, `report` and `pprof` convert the
 //! result to the three output formats.
 
 mod connect;
@@ -18,6 +18,7 @@ mod querier;
 mod rendering;
 mod report;
 mod selection;
+mod series;
 mod sides;
 #[cfg(test)]
 mod tests;

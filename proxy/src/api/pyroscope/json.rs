@@ -18,6 +18,9 @@ const FORMATS: [&str; 5] = [
 ];
 /// The names of `TimeSeriesAggregationType`, by number.
 const AGGREGATIONS: [&str; 2] = ["TIME_SERIES_AGGREGATION_TYPE_SUM", "TIME_SERIES_AGGREGATION_TYPE_AVERAGE"];
+/// The names of `ExemplarType`, by number.
+const EXEMPLAR_TYPES: [&str; 4] =
+    ["EXEMPLAR_TYPE_UNSPECIFIED", "EXEMPLAR_TYPE_NONE", "EXEMPLAR_TYPE_INDIVIDUAL", "EXEMPLAR_TYPE_SPAN"];
 
 pub(super) fn is_zero(value: &i64) -> bool {
     *value == 0
@@ -48,6 +51,10 @@ pub(super) fn read_format<'de, D: Deserializer<'de>>(deserializer: D) -> Result<
 
 pub(super) fn read_aggregation<'de, D: Deserializer<'de>>(deserializer: D) -> Result<i32, D::Error> {
     read_enum(deserializer, &AGGREGATIONS)
+}
+
+pub(super) fn read_exemplar_type<'de, D: Deserializer<'de>>(deserializer: D) -> Result<i32, D::Error> {
+    read_enum(deserializer, &EXEMPLAR_TYPES)
 }
 
 fn read_enum<'de, D: Deserializer<'de>>(deserializer: D, names: &[&str]) -> Result<i32, D::Error> {

@@ -5,6 +5,7 @@
 
 use prost::Message;
 use serde::{Deserialize, Serialize};
+use tricord_model::Labels;
 
 use super::json;
 use super::pprof_messages::PprofProfile;
@@ -99,6 +100,9 @@ pub(super) struct SelectSeriesRequest {
     #[prost(int64, tag = "9")]
     #[serde(deserialize_with = "json::read_number")]
     pub(super) limit: i64,
+    #[prost(int32, tag = "10")]
+    #[serde(alias = "exemplar_type", deserialize_with = "json::read_exemplar_type")]
+    pub(super) exemplar_type: i32,
 }
 
 /// The request of `SelectMergeStacktraces`, and a side of `Diff`.
@@ -276,6 +280,12 @@ pub(super) struct LabelPair {
     pub(super) value: String,
 }
 
+impl LabelPair {
+    pub(super) fn from_labels(labels: &Labels) -> Vec<Self> {
+        labels.iter().map(|(name, value)| Self { name: name.to_owned(), value: value.to_owned() }).collect()
+    }
+}
+
 #[derive(Message, Serialize)]
 pub(super) struct SelectSeriesResponse {
     #[prost(message, repeated, tag = "1")]
@@ -297,6 +307,25 @@ pub(super) struct SeriesPoint {
     #[prost(int64, tag = "2")]
     #[serde(serialize_with = "json::write_integer")]
     pub(super) timestamp: i64,
+    #[prost(message, repeated, tag = "4")]
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) exemplars: Vec<ProfileExemplar>,
+}
+
+/// A profile that contributes to a point. Its labels exclude those of the series.
+#[derive(Message, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct ProfileExemplar {
+    #[prost(int64, tag = "1")]
+    #[serde(serialize_with = "json::write_integer")]
+    pub(super) timestamp: i64,
+    #[prost(string, tag = "2")]
+    pub(super) profile_id: String,
+    #[prost(int64, tag = "4")]
+    #[serde(serialize_with = "json::write_integer")]
+    pub(super) value: i64,
+    #[prost(message, repeated, tag = "5")]
+    pub(super) labels: Vec<LabelPair>,
 }
 
 /// The response of `SelectMergeStacktraces`, `SelectMergeSpanProfile` and `Diff`.

@@ -1,13 +1,11 @@
 //! The methods of Pyroscope's `QuerierService` and `SettingsService`.
 
-use std::cmp::Reverse;
-
 use axum::extract::{OriginalUri, Path, State};
 use futures::FutureExt;
 use prost::Message;
 use serde::Serialize;
 use tricord_model::Labels;
-use tricord_profile::{FrameDetail, PROFILE_TYPE_LABEL, ProfileSelector, ProfileType, TotalSeries};
+use tricord_profile::{FrameDetail, PROFILE_TYPE_LABEL, ProfileSelector, ProfileType};
 use tricord_proxy_engine::lookup::LookupResult;
 use tricord_proxy_engine::{Error, profiles};
 
@@ -16,15 +14,14 @@ use super::levels::{build_levels, node_limit};
 use super::messages::{
     DiffRequest, FlameGraphResponse, LabelNamesRequest, LabelPair, LabelSet, LabelValuesRequest,
     MergeProfileRequest, NamesResponse, PprofResult, ProfileStatsResponse, ProfileTypeMessage,
-    ProfileTypesRequest, ProfileTypesResponse, SelectSeriesRequest, SelectSeriesResponse, SeriesPoint,
-    SeriesRequest, SeriesResponse, SettingsResponse, SpanProfileRequest, StacktracesRequest, TimeSeries,
+    ProfileTypesRequest, ProfileTypesResponse, SeriesRequest, SeriesResponse, SettingsResponse,
+    SpanProfileRequest, StacktracesRequest,
 };
 use super::pprof::build_pprof;
 use super::pprof_messages::PprofProfile;
 use super::rendering::{LOOKUP_KIND, QUERY_KIND, render_body};
-use super::selection::{
-    check_list_length, default_step_ms, from_matchers, from_stacktraces_request, parse_call_site, parse_type,
-};
+use super::selection::{check_list_length, from_matchers, from_stacktraces_request};
+use super::series::select_series;
 use super::sides::GraphQuery;
 use crate::api::response::ApiResponse;
 use crate::response_body::bytes_writer;
@@ -33,8 +30,6 @@ use crate::state::Proxy;
 const FORMAT_UNSPECIFIED: i32 = 0;
 const FORMAT_FLAME_GRAPH: i32 = 1;
 const FORMAT_PPROF: i32 = 4;
-const AGGREGATION_SUM: i32 = 0;
-const AGGREGATION_AVERAGE: i32 = 1;
 
 /// `POST /querier.v1.QuerierService/{method}`
 pub(super) async fn call_method(
@@ -136,12 +131,8 @@ async fn series(proxy: &Proxy, call: &ConnectCall) -> Result<ApiResponse, Error>
 
 fn series_response(series: Vec<Labels>) -> SeriesResponse {
     SeriesResponse {
-        labels_set: series.iter().map(|labels| LabelSet { labels: label_pairs(labels) }).collect(),
+        labels_set: series.iter().map(|labels| LabelSet { labels: LabelPair::from_labels(labels) }).collect(),
     }
-}
-
-fn label_pairs(labels: &Labels) -> Vec<LabelPair> {
-    labels.iter().map(|(name, value)| LabelPair { name: name.to_owned(), value: value.to_owned() }).collect()
 }
 
 /// Profiles Drilldown shows its setup instructions instead of data until `data_ingested` is set.
@@ -152,57 +143,6 @@ async fn profile_stats(proxy: &Proxy, call: &ConnectCall) -> Result<ApiResponse,
         data_ingested: !names.is_empty(),
     })
     .await
-}
-
-async fn select_series(proxy: &Proxy, call: &ConnectCall) -> Result<ApiResponse, Error> {
-    let request: SelectSeriesRequest = call.message()?;
-    check_list_length("group_by", &request.group_by)?;
-    if !parse_call_site(request.stack_trace_selector.as_ref())?.is_empty() {
-        return Err(Error::invalid_parameter("stack_trace_selector", "SelectSeries does not support it"));
-    }
-    let mut selector =
-        from_matchers(&[request.label_selector], request.start, request.end, call.context.now_ms())?;
-    selector.profile_type = Some(parse_type(&request.profile_type_id)?);
-    let is_average = match request.aggregation {
-        AGGREGATION_SUM => false,
-        AGGREGATION_AVERAGE => !selector.is_level(),
-        other => return Err(Error::invalid_parameter("aggregation", format!("unknown value {other}"))),
-    };
-    if !request.step.is_finite() || request.step < 0.0 {
-        return Err(Error::invalid_parameter("step", "must be a positive number of seconds"));
-    }
-    let step_ms = match (request.step * 1000.0).round() as i64 {
-        0 => default_step_ms(&selector),
-        step_ms => step_ms,
-    };
-    let limit = usize::try_from(request.limit).unwrap_or(0);
-    let result =
-        profiles::query_totals(proxy.engine(), &call.context, selector, request.group_by, step_ms).await?;
-    respond(proxy, call, result, move |groups| totals_response(groups, is_average, limit)).await
-}
-
-/// Unless `limit` is 0, returns only that many series, by descending sum of their points.
-fn totals_response(groups: Vec<TotalSeries>, is_average: bool, limit: usize) -> SelectSeriesResponse {
-    let convert = |group: TotalSeries| {
-        let points = group.points.iter().map(|point| SeriesPoint {
-            value: if is_average {
-                point.sum as f64 / point.profiles.max(1) as f64
-            } else {
-                point.value as f64
-            },
-            timestamp: point.time_ms,
-        });
-        TimeSeries { labels: label_pairs(&group.labels), points: points.collect() }
-    };
-    let mut series: Vec<TimeSeries> = groups.into_iter().map(convert).collect();
-    if limit > 0 {
-        // The bits of non-negative floats are ordered like their values. Ties stay sorted by labels.
-        series.sort_by_cached_key(|series| {
-            Reverse(series.points.iter().map(|point| point.value).sum::<f64>().to_bits())
-        });
-        series.truncate(limit);
-    }
-    SelectSeriesResponse { series }
 }
 
 async fn merge_stacktraces(proxy: &Proxy, call: &ConnectCall) -> Result<ApiResponse, Error> {
