@@ -152,6 +152,10 @@ async fn restores_cluster_onto_different_nodes() -> Result<()> {
     let mut target = LocalCluster::start(BINARY, &topology(2)).await?;
     let printed = restore(&target.metadata_addresses(), &complete_backup).await?;
     ensure!(printed.contains("8 shards from the backup"), "{printed}");
+    for node in ["querier-1", "querier-2"] {
+        let log = target.process(node)?.log();
+        ensure!(!log.contains("corrupt"), "{log}");
+    }
     let limits = run_tenant_command(&target, &["limits", "--json"]).await?;
     let tokens = run_tenant_command(&target, &["tokens"]).await?;
     ensure!(limits.contains("70000") && tokens.contains("ci"), "{limits}{tokens}");

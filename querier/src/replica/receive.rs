@@ -75,17 +75,24 @@ impl ReplicaManager {
         restored_epoch: Epoch,
         entries: Vec<pb::LogEntry>,
     ) -> Result<AppendAck, storage::Error> {
+        let rejection = |result| AppendAck {
+            epoch: Epoch(0),
+            result,
+            durable: LogPosition::default(),
+            committed: Seq(0),
+        };
+
         let message_guard = handle.message_lock.lock().await;
         if !self.is_current_handle(handle) {
             // The shard was dropped while this message waited for the lock, so the handle's state is
             // obsolete.
-            let epoch = Epoch(0);
-            let durable = LogPosition::default();
-            let committed = Seq(0);
-            return Ok(AppendAck { epoch, result: AckResult::NotReplica, durable, committed });
+            return Ok(rejection(AckResult::NotReplica));
+        }
+        // This is no error: after a restore, the primary's message can arrive before the new shard map.
+        if !self.prepare_for_append(handle, message.epoch, restored_epoch) {
+            return Ok(rejection(AckResult::Failed));
         }
 
-        self.reject_if_corrupt(handle, message.epoch, restored_epoch)?;
         loop {
             match self.with_machine(handle, |machine, _| machine.on_append(from, &message)) {
                 AppendVerdict::StoreEpoch => self.store_epoch(handle, message.epoch, None).await?,

@@ -110,35 +110,27 @@ impl ReplicaManager {
 
         if action == ResyncAction::Resync {
             self.metrics.resyncs.inc();
-            tracing::info!(shard = handle.id.0, "resyncing a corrupt or obsolete replica");
+            tracing::info!(shard = handle.id.0, "resyncing a replica");
         } else if requested_epoch {
-            tracing::info!(
-                shard = handle.id.0,
-                "corrupt replica is requesting a new epoch before it resyncs"
-            );
+            tracing::info!(shard = handle.id.0, "replica is requesting a new epoch before it resyncs");
         }
     }
 
-    /// Starts the resync of a replica that is corrupt or predates a restore, and rejects the primary's
-    /// message until the resync is allowed. The caller must hold the shard's `message_lock`.
-    pub(super) fn reject_if_corrupt(
+    /// Starts the resync of a replica that is corrupt or predates a restore. Returns `false` if the primary must
+    /// repeat its message, because the resync is not allowed yet. The caller must hold the shard's `message_lock`.
+    pub(super) fn prepare_for_append(
         self: &Arc<Self>,
         handle: &Arc<ReplicaHandle>,
         epoch: Epoch,
         restored_epoch: Epoch,
-    ) -> Result<(), storage::Error> {
+    ) -> bool {
         if self.store.corruption(handle.id).is_none() && !handle.predates_restore(restored_epoch) {
-            return Ok(());
+            return true;
         }
         if handle.inspect_machine(|machine| machine.view().epoch >= epoch) {
             self.start_resync(handle);
         }
-        if handle.inspect_machine(|machine| machine.should_defer_append(epoch)) {
-            let message =
-                "this replica is corrupt or obsolete, and cannot be resynced in the newest configuration yet";
-            return Err(storage::Error::Corrupt(message.to_owned()));
-        }
-        Ok(())
+        !handle.inspect_machine(|machine| machine.should_defer_append(epoch))
     }
 
     /// Recreates the shard before the primary resends the WAL from its first entry. This applies if the store
