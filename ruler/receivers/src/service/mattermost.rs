@@ -67,10 +67,11 @@ fn build_requests(message: &mut MessageBuilder<'_>) -> Vec<ServiceRequest> {
 fn default_attachment(message: &mut MessageBuilder<'_>) -> Value {
     let mut attachment = json!({
         "title": message.title("title", Escaping::Markdown, MAX_FIELD_CHARS),
+        "fallback": message.title("fallback", Escaping::Markdown, MAX_FIELD_CHARS),
         "pretext": message.markdown("pretext", MAX_PRETEXT_BYTES),
         "fields": message.nested("fields", Escaping::Markdown),
     });
-    for name in ["fallback", "color", "author_name", "footer"] {
+    for name in ["color", "author_name", "footer"] {
         attachment[name] = message.short(name).into();
     }
     for name in ["title_link", "author_link", "author_icon", "thumb_url", "image_url", "footer_icon"] {

@@ -173,7 +173,7 @@ async fn alert_text_adds_no_mentions_or_links() {
         ("pushover", "html: true", "<@"),
         ("wechat", "", "<a "),
         ("discord", "content: '{{ .CommonAnnotations.summary }}'", "@everyone"),
-        ("mattermost", "", "@all"),
+        ("mattermost", "fallback: '{{ .CommonAnnotations.summary }}'", "@all"),
         ("msteams", "", "[a]("),
         ("msteamsv2", "", "[a]("),
     ] {
