@@ -10,6 +10,8 @@ use tricord_proxy_engine::Error;
 const MAX_UID_BYTES: usize = 128;
 const MAX_TITLE_BYTES: usize = 1_024;
 const MAX_TAGS: usize = 50;
+/// Maximum nesting of arrays and objects. Clients parse and copy dashboards recursively.
+const MAX_DEPTH: usize = 100;
 /// The fields in which Grafana's APIs wrap a dashboard.
 const ENVELOPE_FIELDS: [&str; 2] = ["dashboard", "spec"];
 
@@ -29,8 +31,19 @@ impl DashboardDocument {
     /// Parses a dashboard of the classic schema or of schema v2, which may be in envelopes. `default_uid` applies if it has no UID.
     ///
     /// # Errors
-    /// [`Error::BadData`] if the text is not a dashboard, or has an invalid title or UID.
+    /// [`Error::BadData`] if the text is not a dashboard, is nested too deeply, or has an invalid title or UID.
     pub fn parse(json: &str, default_uid: &str) -> Result<Self, Error> {
+        let document = Self::parse_stored(json, default_uid)?;
+        match nesting_depth(json) {
+            ..=MAX_DEPTH => Ok(document),
+            depth => Err(Error::BadData(format!(
+                "the dashboard has {depth} levels of nesting, which exceeds the limit of {MAX_DEPTH}"
+            ))),
+        }
+    }
+
+    /// Like [`Self::parse`], without the limit on nesting, which a stored dashboard may exceed.
+    pub(super) fn parse_stored(json: &str, default_uid: &str) -> Result<Self, Error> {
         let parse_object = |json: &str| {
             let invalid = |error| Error::BadData(format!("the dashboard is not a JSON object: {error}"));
             serde_json::from_str(json).map(Self).map_err(invalid)
@@ -103,6 +116,23 @@ impl DashboardDocument {
     }
 }
 
+/// Returns the deepest nesting in valid JSON. `serde_json` limits it only for values that it decodes.
+fn nesting_depth(json: &str) -> usize {
+    let (mut depth, mut deepest, mut is_in_string) = (0_usize, 0_usize, false);
+    let mut bytes = json.bytes();
+    while let Some(byte) = bytes.next() {
+        match byte {
+            b'\\' => _ = bytes.next(),
+            b'"' => is_in_string = !is_in_string,
+            b'[' | b'{' if !is_in_string => depth += 1,
+            b']' | b'}' if !is_in_string => depth -= 1,
+            _ => {}
+        }
+        deepest = deepest.max(depth);
+    }
+    deepest
+}
+
 /// Returns the numeric ID that Grafana's clients expect. JavaScript can represent it exactly.
 pub(crate) fn numeric_id(uid: &str) -> u64 {
     (Labels::fingerprint_encoded(uid.as_bytes()) >> 80) as u64
@@ -132,6 +162,18 @@ mod tests {
             let document = DashboardDocument::parse(&json, "generated").unwrap();
             assert_eq!((document.uid(), document.title()), ("kitchen".to_owned(), "T".to_owned()));
         }
+    }
+
+    #[test]
+    fn only_new_dashboards_have_a_nesting_limit() {
+        let nested = |depth: usize| {
+            format!(r#"{{"title": "\"[[", "panels": {}{}}}"#, "[".repeat(depth - 1), "]".repeat(depth - 1))
+        };
+        assert!(DashboardDocument::parse(&nested(MAX_DEPTH), "u").is_ok());
+
+        let error = DashboardDocument::parse(&nested(MAX_DEPTH + 1), "u").unwrap_err().to_string();
+        assert!(error.contains("101 levels of nesting"), "{error}");
+        assert!(DashboardDocument::parse_stored(&nested(MAX_DEPTH + 1), "u").is_ok());
     }
 
     #[test]

@@ -56,7 +56,7 @@ impl DashboardVersion {
         let corrupt = |error: &dyn std::error::Error| Error::Internal(format!("corrupt dashboard: {error}"));
         let compressed = BASE64.decode(&self.content).map_err(|error| corrupt(&error))?;
         let json = zstd::decode_all(compressed.as_slice()).map_err(|error| corrupt(&error))?;
-        DashboardDocument::parse(&String::from_utf8_lossy(&json), "")
+        DashboardDocument::parse_stored(&String::from_utf8_lossy(&json), "")
     }
 }
 
