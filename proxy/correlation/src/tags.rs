@@ -271,7 +271,8 @@ fn parse_table(name: &str, body: &[u8], dates: &DateOptions) -> Result<(TagTable
     let (content, encoding_warning) = text::decode(body).map_err(|error| error.to_string())?;
     let sheet = match json_format::is_json(&content) {
         true => json_format::read_json(&content)?,
-        false => csv_format::read_csv(&content, &mut warnings)?,
+        false => csv_format::read_csv(&content, &mut warnings)
+            .map_err(|error| json_format::explain_leading_comment(&content).unwrap_or(error))?,
     };
     let unit = sheet.unit;
     let table = builder::build_table(name, sheet, dates, &mut warnings)?;

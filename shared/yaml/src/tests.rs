@@ -91,6 +91,14 @@ fn errors_have_a_line_and_a_column() {
 }
 
 #[test]
+fn syntax_errors_name_a_no_break_space() {
+    for (text, line) in [("name:\u{a0}a\nport: 80\n", 1), ("labels:\n  a:\u{a0}x\n  b: y\n", 2)] {
+        let error = load(text.as_bytes()).unwrap_err().to_string();
+        assert!(error.starts_with(&format!("line {line} has a no-break space")), "{error}");
+    }
+}
+
+#[test]
 fn validation_errors_are_located_by_path() {
     let text = "backups:\n- name: a\n- name: b\n  port: 0\n";
     assert_eq!(Error::at_path(text, ["backups", "1", "port"], "zero").to_string(), "zero at line 4 column 3");

@@ -156,7 +156,7 @@ fn parse_into(text: &str, roots: &mut Vec<YamlNode>) -> Result<(), YamlError> {
     let lines: Vec<&str> = text.lines().collect();
     let mut builder = TreeBuilder::default();
     for event in Parser::new_from_str(&text) {
-        let (event, span) = event.map_err(|error| scan_error(&error))?;
+        let (event, span) = event.map_err(|error| scan_error(&error, &lines))?;
         if event == Event::DocumentEnd {
             roots.extend(builder.root.take().filter(|root| !root.is_null()));
             continue;
@@ -220,10 +220,26 @@ fn block_indicator_position(lines: &[&str], content_start: SourcePosition) -> So
     })
 }
 
-fn scan_error(error: &ScanError) -> YamlError {
+fn scan_error(error: &ScanError, lines: &[&str]) -> YamlError {
     let mark = error.marker();
     let position = SourcePosition { line: saturate_u32(mark.line()), column: saturate_u32(mark.col() + 1) };
-    YamlError { position, message: error.info().to_owned() }
+
+    // A no-break space looks like a separator but is part of a scalar, so the error may be reported on a later line.
+    let mut preceding = lines.iter().take(mark.line());
+    let message = match preceding.rposition(|line| has_no_break_separator(line)) {
+        Some(index) => {
+            format!("line {} has a no-break space (U+00A0) instead of a space: {}", index + 1, error.info())
+        }
+        None => error.info().to_owned(),
+    };
+    YamlError { position, message }
+}
+
+/// Returns whether a line has a no-break space in its indentation, or after its dash or its key.
+fn has_no_break_separator(line: &str) -> bool {
+    let content = line.trim_start_matches([' ', '-']);
+    let value = content.split_once(':').map_or("", |(_, value)| value);
+    !content.starts_with('#') && (content.starts_with('\u{a0}') || value.starts_with('\u{a0}'))
 }
 
 fn start_position(span: Span) -> SourcePosition {

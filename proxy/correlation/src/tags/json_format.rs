@@ -18,6 +18,17 @@ pub(super) fn is_json(text: &str) -> bool {
     matches!((characters.next(), characters.next()), (Some('{'), _) | (Some('['), Some('{' | '[' | ']')))
 }
 
+/// Returns an error message if `text` is JSON after a comment.
+pub(super) fn explain_leading_comment(text: &str) -> Option<String> {
+    let mut rest = text.trim_start();
+    while rest.starts_with(['#', '/']) {
+        let end = if rest.starts_with("/*") { "*/" } else { "\n" };
+        rest = rest.split_once(end)?.1.trim_start();
+    }
+    is_json(rest)
+        .then(|| "JSON does not allow comments; remove the comment at the start of the file".to_owned())
+}
+
 /// Reads an array of rows, an object with that array in `rows`, a response with that object in `data`, or JSON
 /// lines.
 pub(super) fn read_json(text: &str) -> Result<UploadSheet, String> {

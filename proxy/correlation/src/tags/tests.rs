@@ -55,6 +55,8 @@ fn invalid_files_are_rejected_with_the_cause() {
     for (body, expected) in [
         ("", "found no header"),
         ("name,team\na,b", "found no header"),
+        ("// Owners\n# by service\n[{\"service\": \"a\", \"team\": \"b\"}]", "does not allow comments"),
+        ("/* Owners\n */ {\"service\": \"a\", \"team\": \"b\"}", "does not allow comments"),
         ("service,team", "no rows"),
         ("service,valid_to\na,2026-01-01", "at least one tag column"),
         ("service,Team,team\na,b,c", "both mean team"),
