@@ -42,7 +42,7 @@ pub struct Config {
     /// recently deployed versions.
     pub hints: bool,
     /// Number of error log lines to include in an alert, at most 20. Every recipient of the notification can
-    /// read them.
+    /// read them. With 0, alerts also omit the messages and statements that a cause or an incident quotes.
     pub log_lines: u32,
     /// Annotations for the alerts of each service, such as [{service: shop, owner: Shop team, runbook_url:
     /// https://…, urgency: high}].

@@ -36,6 +36,7 @@ use enriched_alert::EnrichedAlert;
 pub(crate) use enricher::AlertEnricher;
 use hints::{HintAnnotations, join_lines};
 pub(crate) use hints::{append_params, append_tenants};
+use incident_labels::IncidentAssignment;
 pub(crate) use incident_labels::IncidentAssignments;
 pub use incident_lookup::IncidentLookup;
 
@@ -255,14 +256,18 @@ impl AlertEnricher {
         let now_ms = batch.now_ms;
         let deadline = batch.deadline;
 
-        // Hints describe the time when an alert started firing, so its service is looked up only once.
+        // Hints describe the time when an alert started firing, so its service is looked up only once. Log lines are
+        // looked up again, because they may have been deleted.
+        let needs_hints = |assignment: &IncidentAssignment, service: &ResolvedService| {
+            let known = assignment.hints.as_ref();
+            known.is_none_or(|(known, hints)| known != service || hints.contains_key("log_lines"))
+        };
         let mut lookup_times: BTreeMap<ResolvedService, i64> = BTreeMap::new();
         let mut needs_changes = false;
         for alert in alerts.iter().filter(|alert| alert.is_firing) {
             let Some(service) = &alert.service else { continue };
             needs_changes = true;
-            if alert.assignment(assignments, now_ms).hints.as_ref().is_none_or(|(known, _)| known != service)
-            {
+            if needs_hints(alert.assignment(assignments, now_ms), service) {
                 let latest = lookup_times.entry(service.clone()).or_default();
                 *latest = alert.notification.starts_at_ms.max(*latest);
             }
@@ -288,7 +293,7 @@ impl AlertEnricher {
         for alert in alerts {
             let assignment = alert.assignment(assignments, now_ms);
             if let Some(service) = &alert.service {
-                let is_outdated = assignment.hints.as_ref().is_none_or(|(known, _)| known != service);
+                let is_outdated = needs_hints(assignment, service);
                 if let Some(hints) = hints.get(service).filter(|_| is_outdated) {
                     assignment.hints = Some((service.clone(), Arc::clone(hints)));
                 }

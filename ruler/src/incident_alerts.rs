@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use tricord_alertmanager::Notification;
+use tricord_api::types::causes::omit_quoted_text;
 use tricord_api::types::incidents::{Incident, IncidentStatus};
 use tricord_api::types::inspection::Severity;
 use tricord_model::Tenant;
@@ -24,7 +25,12 @@ fn to_map(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
     set.map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
 }
 
-fn to_notification(incident: &Incident, tenant: &Tenant, external_url: &str) -> Notification {
+fn to_notification(
+    incident: &Incident,
+    tenant: &Tenant,
+    external_url: &str,
+    includes_quotes: bool,
+) -> Notification {
     let mut url = format!("{}/ui/incident", external_url.trim_end_matches('/'));
     append_params(&mut url, &[("id", &incident.id)]);
     append_tenants(&mut url, std::slice::from_ref(tenant));
@@ -40,10 +46,12 @@ fn to_notification(incident: &Incident, tenant: &Tenant, external_url: &str) -> 
         ("env", &service.unwrap_or(&cause.entity).environment),
     ]);
 
+    let summary =
+        if includes_quotes { incident.summary.clone() } else { omit_quoted_text(&incident.summary) };
     Notification {
         tenant: tenant.clone(),
         labels,
-        annotations: to_map(&[("summary", &incident.summary), ("investigate_url", &url)]),
+        annotations: to_map(&[("summary", &summary), ("investigate_url", &url)]),
         starts_at_ms: incident.opened_s * 1000,
         ends_at_ms: 0,
         generator_url: url,
@@ -64,7 +72,12 @@ impl Ruler {
 
         let open = incidents.iter().filter(|incident| incident.status == IncidentStatus::Open);
         let selected = open.filter(|incident| min_severity.is_some_and(|min| incident.severity >= min));
-        IncidentAlerts(selected.map(|incident| to_notification(incident, tenant, external_url)).collect())
+        let includes_quotes = self.enricher.log_lines > 0;
+        IncidentAlerts(
+            selected
+                .map(|incident| to_notification(incident, tenant, external_url, includes_quotes))
+                .collect(),
+        )
     }
 
     /// Sends an alert for each selected open incident, and resolves the other alerts in

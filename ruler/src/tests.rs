@@ -139,7 +139,7 @@ impl CorrelationBackend for MemoryBackend {
         Ok(Some(RankedCause {
             service: service("mail"),
             entity: crate::BlamedEntity::Service,
-            summary: "mail is slow".to_owned(),
+            summary: r#"mail logs "user "a" is locked" often"#.to_owned(),
         }))
     }
 
@@ -497,7 +497,7 @@ async fn ranking_for_a_pending_alert_decides_the_incident() {
     let sent = evaluate_and_notify(&fixture, &mut IncidentAssignments::default()).await;
     let [Notification { labels, annotations, .. }] = sent.as_slice() else { panic!("{sent:?}") };
     assert_eq!((labels["incident"].as_str(), labels["incident_role"].as_str()), ("mail", "symptom"));
-    assert_eq!(annotations["incident_evidence"], "mail is slow");
+    assert_eq!(annotations["incident_evidence"], r#"mail logs "…" often"#);
 }
 
 #[tokio::test]
@@ -508,7 +508,7 @@ async fn listed_alerts_get_their_service_and_current_incident() {
         ..ServiceAnnotations::default()
     };
     let (ruler, backend, ..) =
-        ruler_with(&Config { services: vec![service], ..Config::default() }, DOWN_ALERT_GROUP);
+        ruler_with(&Config { services: vec![service], log_lines: 1, ..Config::default() }, DOWN_ALERT_GROUP);
     let tenants = [Tenant::default()];
     let active_at = tricord_model::format_timestamp(now_ms() - 3_600_000);
     let mut alerts = [
@@ -526,7 +526,8 @@ async fn listed_alerts_get_their_service_and_current_incident() {
     eventually("the analysis", || backend.has_ranked.load(Ordering::Relaxed)).await;
     api::add_incidents(&ruler.enricher, &tenants, &mut alerts, now_ms()).await;
     let cause = json!({ "service": "mail" });
-    let expected = json!({ "id": "mail", "role": "symptom", "cause": cause, "evidence": "mail is slow" });
+    let evidence = r#"mail logs "user "a" is locked" often"#;
+    let expected = json!({ "id": "mail", "role": "symptom", "cause": cause, "evidence": evidence });
     assert_eq!(alerts[0]["incident"], expected);
 }
 

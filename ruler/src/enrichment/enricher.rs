@@ -38,7 +38,7 @@ pub(crate) struct AlertEnricher {
     pub(super) incidents_enabled: bool,
     pub(super) hints_enabled: bool,
     pub(super) rankings: CauseRankings,
-    log_lines: u32,
+    pub(crate) log_lines: u32,
     services: Vec<ServiceAnnotations>,
     graph_cache: LookupCache<Vec<Tenant>, ServiceGraph>,
     catalog_cache: LookupCache<Vec<Tenant>, ServiceCatalog>,
@@ -58,7 +58,7 @@ impl AlertEnricher {
     pub(crate) fn new(config: &Config, backend: Arc<dyn CorrelationBackend>) -> Self {
         let shutdown = Shutdown::new();
         Self {
-            rankings: CauseRankings::new(Arc::clone(&backend), shutdown.clone()),
+            rankings: CauseRankings::new(Arc::clone(&backend), config.log_lines > 0, shutdown.clone()),
             backend,
             incidents_enabled: config.incidents,
             hints_enabled: config.hints,

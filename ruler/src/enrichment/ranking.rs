@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::time::timeout;
+use tricord_api::types::causes::omit_quoted_text;
 use tricord_model::Tenant;
 use tricord_model::time_units::MINUTE_MS;
 use tricord_runtime::{Shutdown, TenantSemaphore};
@@ -36,14 +37,21 @@ pub(super) struct CauseRankings {
     backend: Arc<dyn CorrelationBackend>,
     cache: LookupCache<(Vec<Tenant>, ServiceId), Analysis>,
     permits: Arc<TenantSemaphore>,
+    /// Whether summaries keep the text that they quote from logs and spans.
+    includes_quotes: bool,
 }
 
 impl CauseRankings {
-    pub(super) fn new(backend: Arc<dyn CorrelationBackend>, shutdown: Shutdown) -> Self {
+    pub(super) fn new(
+        backend: Arc<dyn CorrelationBackend>,
+        includes_quotes: bool,
+        shutdown: Shutdown,
+    ) -> Self {
         Self {
             backend,
             cache: LookupCache::new(ANALYSIS_TTL, MAX_CACHED_ANALYSES, shutdown),
             permits: Arc::new(TenantSemaphore::new(MAX_CONCURRENT_ANALYSES)),
+            includes_quotes,
         }
     }
 
@@ -88,11 +96,17 @@ impl CauseRankings {
         for (key, time_ms) in due.take(MAX_STARTED_ANALYSES) {
             let backend = Arc::clone(&self.backend);
             let permits = Arc::clone(&self.permits);
+            let includes_quotes = self.includes_quotes;
             let (tenants, service) = key.clone();
             let analyze = async move {
                 let _permit = permits.acquire(tenants.first()?).await?;
                 match backend.find_cause(&tenants, &service, time_ms).await {
-                    Ok(cause) => Some(Analysis { time_ms, cause }),
+                    Ok(mut cause) => {
+                        if !includes_quotes && let Some(cause) = &mut cause {
+                            cause.summary = omit_quoted_text(&cause.summary);
+                        }
+                        Some(Analysis { time_ms, cause })
+                    }
                     Err(error) => {
                         tracing::debug!(%service, %error, "root cause analysis for an alert failed");
                         None

@@ -258,8 +258,8 @@ fn explain(samples: &SampleComparison, key: &OperationKey, change: EventChange) 
         (SpanEvent::Child(name), has_appeared) => {
             let query = format!("{{ {operation} }} > {{ name = {} }}", quote(name));
             match has_appeared {
-                true => (NewSpan, format!("has a new child span {name:?}"), Traceql, query),
-                false => (MissingSpan, format!("omits its usual child span {name:?}"), Traceql, query),
+                true => (NewSpan, format!("has a new child span {name}"), Traceql, query),
+                false => (MissingSpan, format!("omits its usual child span {name}"), Traceql, query),
             }
         }
         (SpanEvent::Callee(callee), _) => {

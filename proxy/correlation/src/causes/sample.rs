@@ -48,8 +48,8 @@ impl OperationKey {
 impl fmt::Display for OperationKey {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.peer {
-            Some(peer) => write!(f, "{:?} from {} to {}", self.name, self.service, peer.name),
-            None => write!(f, "{:?} of {}", self.name, self.service),
+            Some(peer) => write!(f, "{} from {} to {}", self.name, self.service, peer.name),
+            None => write!(f, "{} of {}", self.name, self.service),
         }
     }
 }

@@ -26,6 +26,17 @@ parameters! {
     }
 }
 
+/// Replaces the quoted text in a summary or a description with `…`.
+///
+/// Messages and statements from logs and spans always appear in double quotes. They may contain quotes themselves, so
+/// everything from the first quote to the last one is replaced.
+#[must_use]
+pub fn omit_quoted_text(text: &str) -> String {
+    let Some((before, rest)) = text.split_once('"') else { return text.to_owned() };
+    let after = rest.rsplit_once('"').map_or("", |(_, after)| after);
+    format!("{before}\"…\"{after}")
+}
+
 /// Whether any cause has significant evidence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
