@@ -199,6 +199,74 @@ async fn notes_and_marks_survive_a_kill_and_a_restore() -> Result<()> {
     Ok(())
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn quotes_follow_deletes_erasures_and_retention() -> Result<()> {
+    const SECRET: &str = "swordfish";
+    let flags = ["--rules-inspection-interval=0s", "--proxy-enable-admin-api"];
+    let mut server = SingleProcess::builder(BINARY).flags(flags).start().await?;
+    let quotes = async |client: &TestClient, text: &str| {
+        anyhow::Ok(only_incident(client).await?.to_string().contains(text))
+    };
+
+    let now_s = now_ms() / 1000;
+    let stream = |service: &str, ages_s: Range<i64>, step_s: usize, line: &str| {
+        let entry = |age_s: i64| json!([format!("{}000000000", now_s - age_s), line]);
+        json!({"stream": {"service_name": service}, "values": Vec::from_iter(ages_s.step_by(step_s).map(entry))})
+    };
+    let logs = json!({"streams": [
+        stream("shop", 0..7_200, 10, "level=info order stored"),
+        stream("shop", 0..600, 1, &format!(r#"level=error login "{SECRET}" was rejected"#)),
+        stream("unrelated", 0..600, 10, "level=info tick"),
+    ]});
+    let [deleting, expiring] = ["deleting", "expiring"].map(|tenant| server.client().with_tenant(tenant));
+    for client in [&deleting, &expiring] {
+        client.post_json("/loki/api/v1/push", &logs).await?.success()?;
+        client.post_form("/api/v1/incidents", &[]).await?.success()?;
+    }
+
+    let start = (now_s - 7_200).to_string();
+    for (service, is_kept) in [("unrelated", true), ("shop", false)] {
+        let query = format!(r#"{{service_name="{service}"}}"#);
+        deleting
+            .post_form("/loki/api/v1/delete", &[("query", &query), ("start", &start)])
+            .await?
+            .success()?;
+        assert_eq!(quotes(&deleting, SECRET).await?, is_kept, "{service}");
+    }
+
+    let erasing = server.client().with_tenant("erasing");
+    let app = LibraryApp::new(LibraryFault::Exception);
+    app.write(&erasing).await?;
+    replay(&erasing, &app).await?;
+    for (dry_run, is_redacted) in [("true", false), ("false", true)] {
+        let parameters = [("q", "{ status = error }"), ("dry_run", dry_run)];
+        erasing.post_form("/api/v1/admin/traces/erase", &parameters).await?.success()?;
+        assert_eq!(quotes(&erasing, r#"\"…\""#).await?, is_redacted);
+    }
+
+    let automatic = "incident-20260304-1402-9f3c07";
+    let snapshot = [("name", automatic), ("service", "shop"), ("start", start.as_str())];
+    expiring.post_form("/api/v1/snapshots", &snapshot).await?.success()?;
+    ensure!(quotes(&expiring, SECRET).await?);
+
+    server.terminate().await?;
+    server.restart_with(&["--retention=5m"]).await?;
+    eventually(START_TIMEOUT, || async {
+        ensure!(!quotes(&expiring, SECRET).await?, "the incident quotes an expired line");
+        Ok(())
+    })
+    .await?;
+
+    let read = async |name: &str| {
+        let parameters = [("query", r#"{service_name="shop"}"#), ("snapshot", name)];
+        anyhow::Ok(expiring.get("/loki/api/v1/query_range", &parameters).await?.status)
+    };
+    assert_eq!(read(automatic).await?, 404);
+    expiring.post_form("/api/v1/snapshots", &[("name", "kept"), ("rename", automatic)]).await?.success()?;
+    assert_eq!(read("kept").await?, 200);
+    Ok(())
+}
+
 /// Writes a target that is down during `outage_s`, in seconds from now, and one that is always up.
 pub(crate) async fn write_outage(client: &TestClient, outage_s: Range<i64>) -> Result<()> {
     let now_s = now_ms() / 1000;

@@ -1,6 +1,6 @@
 //! Deletes series, log lines, profiles and traces from a tenant's live data and from all of its snapshots.
 //!
-//! Snapshots outlive retention, so each is searched separately. A search finds a limited number of traces. Erased
+//! Snapshots may outlive retention, so each is searched separately. A search finds a limited number of traces. Erased
 //! traces no longer match, so repeating the search finds the next ones.
 
 use std::cmp::Reverse;

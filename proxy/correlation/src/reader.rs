@@ -37,6 +37,7 @@ pub use directory::{EntityDirectory, host_entity, host_name, service_entity, spl
 pub use error_messages::ErrorMessage;
 pub(crate) use example::{FailureExample, load_log_example, load_span_example};
 pub use health_metrics::{MetricSeries, assign_exporters};
+pub use log_levels::count_lines_by_service;
 pub use operation::Operation;
 pub(crate) use operation::{
     ANY_REJECTION, CallTarget, OperationSource, PeerSystem, StepCell, describe_rejection,

@@ -1,4 +1,5 @@
-//! Snapshots: copies of all signals of some services in a time range, exempt from retention and sampling.
+//! Snapshots: copies of all signals of some services in a time range, exempt from sampling. Only those that Tricord
+//! creates by itself are subject to retention, which `expiry` applies.
 //!
 //! The data of a snapshot is in an archive of the tenant, and a document describes it. Every copy has its own
 //! archive and its own document, even if two copies have the same name. The document is written before the
@@ -9,6 +10,7 @@
 
 mod copy;
 mod document;
+mod expiry;
 mod selection;
 
 pub use tricord_api::types::snapshots::{Snapshot, SnapshotSize, SnapshotState};
@@ -19,6 +21,7 @@ use tricord_runtime::now_ms;
 use crate::period::Period;
 use copy::CopyJob;
 use document::{SnapshotStore, archive_tenant};
+pub use expiry::remove_expired;
 use selection::DataSelection;
 
 const MAX_NAME_BYTES: usize = 64;
@@ -55,16 +58,21 @@ pub struct SnapshotQuota {
     pub max_bytes: u64,
 }
 
+fn validate_name(name: &str) -> Result<(), Error> {
+    let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+    let starts_well = name.starts_with(|c: char| c.is_ascii_alphanumeric());
+    if !starts_well || name.len() > MAX_NAME_BYTES || !name.chars().all(is_allowed) {
+        let reason = format!(
+            "use 1 to {MAX_NAME_BYTES} letters, digits or any of -_. and start with a letter or digit"
+        );
+        return Err(Error::invalid_parameter("name", reason));
+    }
+    Ok(())
+}
+
 impl SnapshotRequest {
     fn validate(&self) -> Result<(), Error> {
-        let is_allowed = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
-        let starts_well = self.name.starts_with(|c: char| c.is_ascii_alphanumeric());
-        if !starts_well || self.name.len() > MAX_NAME_BYTES || !self.name.chars().all(is_allowed) {
-            let reason = format!(
-                "use 1 to {MAX_NAME_BYTES} letters, digits or any of -_. and start with a letter or digit"
-            );
-            return Err(Error::invalid_parameter("name", reason));
-        }
+        validate_name(&self.name)?;
         if !(1..=MAX_SERVICES).contains(&self.services.len()) || self.services.iter().any(String::is_empty) {
             return Err(Error::invalid_parameter(
                 "service",
@@ -108,10 +116,7 @@ impl SnapshotQuota {
     fn check(self, snapshot: &Snapshot, all: &[Snapshot]) -> Result<u64, Error> {
         let others: Vec<&Snapshot> = all.iter().filter(|other| other.id != snapshot.id).collect();
         if others.iter().any(|other| other.name == snapshot.name) {
-            let name = &snapshot.name;
-            return Err(Error::BadData(format!(
-                "snapshot {name:?} already exists; delete it or use another name"
-            )));
+            return Err(already_exists(&snapshot.name));
         }
         if others.len() >= self.max_count {
             return Err(Error::Execution(format!(
@@ -184,17 +189,52 @@ pub async fn find(engine: &Engine, tenant: &Tenant, name: &str) -> Result<Snapsh
 /// Returns the archive that queries of the snapshot `name` read.
 ///
 /// # Errors
-/// Same as [`find`]. Also fails if the snapshot is incomplete.
+/// Same as [`find`]. Also fails if the snapshot is incomplete or has expired.
 #[tricord_runtime::boxed_future]
 pub async fn open(engine: &Engine, tenant: &Tenant, name: &str) -> Result<Tenant, Error> {
     let snapshot = find(engine, tenant, name).await?;
     match snapshot.state {
-        SnapshotState::Ready => archive_tenant(&snapshot, tenant),
+        SnapshotState::Ready => {
+            expiry::delete_expired_logs(engine, tenant, &snapshot, now_ms()).await?;
+            archive_tenant(&snapshot, tenant)
+        }
+        SnapshotState::Expired => Err(Error::NotFound(format!(
+            "snapshot {name:?} has expired with the retention of its data; to keep it, rename it before it is deleted"
+        ))),
         SnapshotState::Copying => Err(still_copying(name)),
         SnapshotState::Incomplete => Err(Error::Execution(format!(
             "snapshot {name:?} is incomplete because its creation or deletion was interrupted; delete it"
         ))),
     }
+}
+
+/// Gives the snapshot `name` another name, which exempts it from retention if Tricord has created it.
+///
+/// # Errors
+/// Same as [`find`]. Also fails if the new name is invalid or in use, or the snapshot is being copied.
+#[tricord_runtime::boxed_future]
+pub async fn rename(
+    engine: &Engine,
+    tenant: &Tenant,
+    name: &str,
+    new_name: String,
+) -> Result<Snapshot, Error> {
+    validate_name(&new_name)?;
+    let store = SnapshotStore::new(engine, tenant);
+    let all = store.list().await?;
+    if all.iter().any(|other| other.name == new_name) {
+        return Err(already_exists(&new_name));
+    }
+
+    let snapshot = all.into_iter().find(|snapshot| snapshot.name == name).ok_or_else(|| not_found(name))?;
+    let state = match snapshot.state {
+        SnapshotState::Copying => return Err(still_copying(name)),
+        SnapshotState::Incomplete => SnapshotState::Incomplete,
+        SnapshotState::Ready | SnapshotState::Expired => SnapshotState::Ready,
+    };
+    let renamed = Snapshot { name: new_name, state, ..snapshot };
+    store.put(&renamed).await?;
+    Ok(renamed)
 }
 
 /// Returns the name and the archive of each snapshot of a tenant, including incomplete ones.
@@ -237,6 +277,10 @@ pub async fn delete(engine: &Engine, tenant: &Tenant, name: &str) -> Result<(), 
 fn not_found(name: &str) -> Error {
     let name: String = name.chars().take(2 * MAX_NAME_BYTES).collect();
     Error::NotFound(format!("snapshot {name:?} does not exist; GET /api/v1/snapshots lists the snapshots"))
+}
+
+fn already_exists(name: &str) -> Error {
+    Error::BadData(format!("snapshot {name:?} already exists; delete it or use another name"))
 }
 
 fn still_copying(name: &str) -> Error {
@@ -285,15 +329,33 @@ mod tests {
     }
 
     #[test]
+    fn only_automatic_snapshots_expire() {
+        let hook = format!("hook-{}", "0f".repeat(16));
+        let retried_hook = format!("{hook}-2");
+        for (name, expected) in [
+            ("incident-20260304-1402-9f3c07", SnapshotState::Expired),
+            (hook.as_str(), SnapshotState::Expired),
+            (retried_hook.as_str(), SnapshotState::Expired),
+            ("incident-20260304-1402-review", SnapshotState::Ready),
+            ("incident-4711", SnapshotState::Ready),
+            ("hook-1", SnapshotState::Ready),
+        ] {
+            let snapshot = Snapshot { state: SnapshotState::Ready, ..request(name).into_snapshot(0) };
+            assert_eq!(state_at(&snapshot, 0, 1_000), SnapshotState::Ready, "{name}");
+            assert_eq!(state_at(&snapshot, 0, 1_001), expected, "{name}");
+        }
+    }
+
+    #[test]
     fn copy_is_incomplete_after_its_timeout() {
         let snapshot = request("a").into_snapshot(0);
-        assert_eq!(state_at(&snapshot, COPY_TIMEOUT_MS), SnapshotState::Copying);
+        assert_eq!(state_at(&snapshot, COPY_TIMEOUT_MS, 0), SnapshotState::Copying);
         assert_eq!(
-            state_at(&snapshot, COPY_TIMEOUT_MS + COPY_GRACE_PERIOD_MS + 1),
+            state_at(&snapshot, COPY_TIMEOUT_MS + COPY_GRACE_PERIOD_MS + 1, 0),
             SnapshotState::Incomplete
         );
         assert_eq!(
-            state_at(&Snapshot { state: SnapshotState::Ready, ..snapshot }, i64::MAX),
+            state_at(&Snapshot { state: SnapshotState::Ready, ..snapshot }, i64::MAX, 0),
             SnapshotState::Ready
         );
     }

@@ -54,16 +54,24 @@ async fn has_match(engine: &Engine, tenant: &Tenant, deletion: &DeletionSpec) ->
     Ok(!executor.query_lines(query).await?.lines.is_empty())
 }
 
+/// Checks that a client's `deletion` selects only by stored labels.
+///
+/// # Errors
+/// [`Error::BadData`] if it mentions a tag or the cluster label, and the error from loading the tag tables.
+#[tricord_runtime::boxed_future]
+pub async fn check(engine: &Engine, tenant: &Tenant, deletion: &DeletionSpec) -> Result<(), Error> {
+    check_deletion(engine, tenant, deletion).await?;
+    reject_cluster_label(engine, tenant, deletion)
+}
+
 /// Applies a client's `deletion` on all shards and records it in the [`deletion_log`], unless it selects by tags.
 /// Downsampled series lose whole intervals.
 ///
 /// # Errors
-/// [`Error::BadData`] if `deletion` mentions a tag or the cluster label, the error from loading the tag
-/// tables, and the errors of [`delete_unchecked`].
+/// The errors of [`check`] and [`delete_unchecked`].
 #[tricord_runtime::boxed_future]
 pub async fn delete(engine: &Engine, tenant: &Tenant, deletion: &DeletionSpec) -> Result<(), Error> {
-    check_deletion(engine, tenant, deletion).await?;
-    reject_cluster_label(engine, tenant, deletion)?;
+    check(engine, tenant, deletion).await?;
 
     if deletion.deletes_profiles {
         if engine.scatter().cluster().map().format_level < PROFILE_DELETES_FORMAT_LEVEL {

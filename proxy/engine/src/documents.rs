@@ -104,8 +104,9 @@ pub async fn put(
     }
 
     if versions.len() >= MAX_VERSIONS {
-        let superseded = list_superseded(&documents).join("|");
-        collection.delete(format!("{{instance={kind:?}, version=~{superseded:?}}}")).await?;
+        let mut superseded = list_superseded(&documents);
+        superseded.truncate(MAX_VERSIONS_PER_DELETE);
+        collection.delete_versions(&superseded).await?;
     }
 
     // The new version must be the highest even if another proxy's clock is ahead.
@@ -137,6 +138,21 @@ pub async fn remove(engine: &Engine, context: &QueryContext, kind: &str, name: &
     // Name the versions, so that a delayed delete cannot remove the result of a later edit.
     collection.delete(collection.format_selector(name, &versions.join("|"))).await?;
     Ok(true)
+}
+
+/// Deletes all but the current versions of the documents of a kind.
+///
+/// # Errors
+/// [`Error::Unavailable`] if the shard is missing.
+#[tricord_runtime::boxed_future]
+pub async fn remove_superseded(engine: &Engine, context: &QueryContext, kind: &str) -> Result<(), Error> {
+    let collection = DocumentCollection::new(engine, context, kind)?;
+    let documents = collection.list_versions().await?;
+    let superseded = list_superseded(&documents);
+    for versions in superseded.chunks(MAX_VERSIONS_PER_DELETE) {
+        collection.delete_versions(versions).await?;
+    }
+    Ok(())
 }
 
 /// Returns the documents of a kind, sorted by name.
@@ -198,7 +214,7 @@ fn list_superseded(documents: &BTreeMap<String, Vec<String>>) -> Vec<&str> {
     histories.sort_by_key(|versions| std::cmp::Reverse(versions.len()));
 
     let superseded = histories.into_iter().flatten().filter(|version| !current.contains(version));
-    superseded.take(MAX_VERSIONS_PER_DELETE).map(String::as_str).collect()
+    superseded.map(String::as_str).collect()
 }
 
 /// A tenant's documents of one kind.
@@ -291,6 +307,11 @@ impl<'a> DocumentCollection<'a> {
         let parsed = Arc::new(parsed);
         cache.insert(key, version.to_owned(), Arc::<T>::clone(&parsed), bytes)?;
         Ok(Some(parsed))
+    }
+
+    async fn delete_versions(&self, versions: &[&str]) -> Result<(), Error> {
+        let selector = format!("{{instance={:?}, version=~{:?}}}", self.kind, versions.join("|"));
+        self.delete(selector).await
     }
 
     /// Deletes the versions that match a LogQL selector.

@@ -243,7 +243,11 @@ pub async fn remove_expired(
 
 /// Returns the current time without the clock jumps that are still in their grace period, and the length of that
 /// period. Every shard tracks this time, so the first one is used.
-async fn read_expiry_clock(engine: &Engine, context: &QueryContext) -> Result<(i64, i64), Error> {
+///
+/// # Errors
+/// Fails if the primary of that shard is unavailable.
+#[tricord_runtime::boxed_future]
+pub async fn read_expiry_clock(engine: &Engine, context: &QueryContext) -> Result<(i64, i64), Error> {
     let cluster = engine.scatter().cluster();
     let unavailable =
         || Error::Unavailable("cannot reach the primary of shard 0 to check the clock".to_owned());

@@ -26,6 +26,7 @@ use crate::matching::{self, is_open, to_service};
 use crate::store;
 pub use crate::store::load;
 pub use markdown::format_markdown;
+pub(crate) use snapshot::remove_expired_snapshots;
 pub use snapshot::{needs_snapshot, preserve_evidence};
 use tracker::{InspectionGaps, add_event};
 use tricord_correlation::causes::{CausesRequest, find_causes};

@@ -7,6 +7,8 @@ use tricord_correlation::session::CorrelationSession;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::edit_lock::Precondition;
 
+use crate::quotes;
+
 const DOCUMENT_KIND: &str = "incidents";
 /// With more incidents, the one that was resolved first is deleted for each new one.
 const MAX_INCIDENTS: usize = 500;
@@ -14,14 +16,45 @@ const MAX_INCIDENTS: usize = 500;
 /// A change to the incidents of a tenant. It may run more than once.
 type IncidentChange<'a, R> = &'a (dyn Fn(&mut Vec<Incident>) -> R + Sync);
 
-/// Returns all incidents, in no particular order.
+/// Returns all incidents, in no particular order, and without the quotes of expired data.
 ///
 /// # Errors
 /// Fails if the shard with the tenant's incidents is missing.
 #[tricord_runtime::boxed_future]
 pub async fn load(session: &CorrelationSession<'_>) -> Result<Vec<Incident>, Error> {
+    hide_expired_quotes(session, load_stored(session).await?)
+}
+
+/// Like [`load`], with the quotes that are hidden during the grace period of retention.
+pub(crate) async fn load_stored(session: &CorrelationSession<'_>) -> Result<Vec<Incident>, Error> {
     let documents = session.list_documents(DOCUMENT_KIND).await?;
     Ok(documents.into_iter().map(|(_, incident)| incident).collect())
+}
+
+fn hide_expired_quotes(
+    session: &CorrelationSession<'_>,
+    mut incidents: Vec<Incident>,
+) -> Result<Vec<Incident>, Error> {
+    let horizon_ms = session.horizon_ms()?;
+    incidents
+        .iter_mut()
+        .filter(|incident| quotes::quotes_before(incident, horizon_ms))
+        .for_each(quotes::redact);
+    Ok(incidents)
+}
+
+/// Removes the quotes of the incidents with the given IDs, also from the earlier versions of their documents.
+pub(crate) async fn redact(session: &CorrelationSession<'_>, ids: &[String]) -> Result<(), Error> {
+    if ids.is_empty() {
+        return Ok(());
+    }
+
+    let change = |incidents: &mut Vec<Incident>| {
+        incidents.iter_mut().filter(|incident| ids.contains(&incident.id)).for_each(quotes::redact);
+        Ok(())
+    };
+    edit(session, &change).await?;
+    session.remove_superseded_documents(DOCUMENT_KIND).await
 }
 
 fn encode(incidents: &[Incident]) -> BTreeMap<String, Vec<u8>> {
@@ -55,7 +88,7 @@ pub(crate) async fn edit(
 ) -> Result<Vec<Incident>, Error> {
     let mut incidents = Vec::new();
     let locked = async {
-        incidents = load(session).await?;
+        incidents = load_stored(session).await?;
         let before = encode(&incidents);
         change(&mut incidents)?;
 
@@ -69,7 +102,7 @@ pub(crate) async fn edit(
     };
 
     session.edit_documents(DOCUMENT_KIND, &Precondition::Unconditional, Box::pin(locked)).await?;
-    Ok(incidents)
+    hide_expired_quotes(session, incidents)
 }
 
 /// Like [`edit`], but takes no lock if the change has no effect on the incidents that were just loaded.

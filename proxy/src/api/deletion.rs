@@ -49,7 +49,7 @@ pub(super) async fn delete_records(
     tenant: &Tenant,
     deletion: &DeletionSpec,
 ) -> Result<Response, Error> {
-    if tricord_correlation::deletion::delete_records(proxy.engine(), tenant, deletion).await? {
+    if tricord_incidents::deletion::delete_records(proxy.engine(), tenant, deletion).await? {
         return Ok(StatusCode::NO_CONTENT.into_response());
     }
 

@@ -33,7 +33,7 @@ pub(super) async fn erase_traces(call: ApiCall, params: ErasureParams) -> ApiRes
     }
 
     let report =
-        tricord_correlation::deletion::erase_traces(call.proxy.engine(), tenant, &selection, is_dry_run)
+        tricord_incidents::deletion::erase_traces(call.proxy.engine(), tenant, &selection, is_dry_run)
             .await?;
     audit_detail("traces", &report.trace_count.to_string());
     TypedReply::new(&report)

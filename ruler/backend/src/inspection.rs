@@ -15,10 +15,12 @@ use tokio::time::{MissedTickBehavior, interval_at};
 use tricord_cluster_status::ClusterView;
 use tricord_correlation::snapshots::SnapshotQuota;
 use tricord_correlation::{CorrelationSession, EntityDefinitions};
+use tricord_incidents::deletion;
 use tricord_incidents::incidents::{self, Incident};
 use tricord_incidents::inspection::{IngestionState, InspectionRequest};
 use tricord_model::Tenant;
 use tricord_proxy_engine::federation::{Federation, MemberKind};
+use tricord_proxy_engine::scheduled_jobs::read_expiry_clock;
 use tricord_proxy_engine::{Engine, Error};
 use tricord_ruler::{IncidentAlerts, Ruler};
 use tricord_runtime::{Metrics, now_ms};
@@ -28,6 +30,8 @@ const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 const MAX_CONCURRENT_INSPECTIONS: usize = 2;
 /// A tenant is inspected for this long after its last data, because the silence of a sparse source takes 30 minutes to find.
 const IDLE_GRACE_PERIOD: Duration = Duration::from_secs(35 * 60);
+/// The interval at which expired quotes and snapshots are deleted.
+const EXPIRY_INTERVAL: Duration = Duration::from_secs(60 * 60);
 const MAX_SNAPSHOT_ATTEMPTS: u8 = 3;
 /// A tenant that starts to send old data has this many rounds to reach the present.
 const CATCH_UP_ROUNDS: u32 = 10;
@@ -46,6 +50,7 @@ struct InspectedTenant {
     alerts: Option<IncidentAlerts>,
     /// The number of copies that were started for each open incident.
     snapshot_attempts: BTreeMap<String, u8>,
+    last_expiry: Option<Instant>,
     has_failed: bool,
     has_warnings: bool,
 }
@@ -115,6 +120,8 @@ impl Inspector {
         let mut inspectors = Vec::new();
         let mut ingestion = IngestionState::Unknown;
         let mut snapshot = JoinSet::new();
+        let mut expiry = JoinSet::new();
+        let started = Instant::now();
 
         let mut ticks = interval_at((Instant::now() + interval).into(), interval);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Skip);
@@ -167,6 +174,15 @@ impl Inspector {
             while snapshot.try_join_next().is_some() {}
             if snapshot.is_empty() {
                 self.start_snapshot(&mut tenants, &mut snapshot);
+            }
+
+            while expiry.try_join_next().is_some() {}
+            if expiry.is_empty() {
+                expiry.spawn(remove_expired(
+                    Arc::clone(&self.engine),
+                    self.take_expiry_turns(&mut tenants, &inspectors),
+                    started.elapsed(),
+                ));
             }
         }
     }
@@ -237,6 +253,23 @@ impl Inspector {
         }
     }
 
+    /// Returns the tenants for which [`remove_expired`] is due, and records the time.
+    fn take_expiry_turns(
+        &self,
+        tenants: &mut BTreeMap<Tenant, InspectedTenant>,
+        inspectors: &[String],
+    ) -> Vec<Tenant> {
+        let mut due = Vec::new();
+        for (tenant, state) in tenants {
+            let is_due = state.last_expiry.is_none_or(|last| last.elapsed() >= EXPIRY_INTERVAL);
+            if is_due && self.is_responsible(tenant, inspectors) {
+                state.last_expiry = Some(Instant::now());
+                due.push(tenant.clone());
+            }
+        }
+        due
+    }
+
     /// Starts copying the evidence of one incident, if any is due. Inspections do not wait for the copy.
     fn start_snapshot(&self, tenants: &mut BTreeMap<Tenant, InspectedTenant>, tasks: &mut JoinSet<()>) {
         let due = tenants
@@ -251,6 +284,21 @@ impl Inspector {
                 tracing::warn!(%tenant, incident = incident.id, %error, "cannot create the snapshot of an incident");
             }
         });
+    }
+}
+
+/// Deletes expired quotes and snapshots. The grace period of the retention settings starts with this process.
+async fn remove_expired(engine: Arc<Engine>, tenants: Vec<Tenant>, uptime: Duration) {
+    let Some(first) = tenants.first() else { return };
+    let context = engine.context(first.clone().into(), now_ms());
+    // Inspections report an unavailable shard.
+    let Ok((time_ms, grace_ms)) = read_expiry_clock(&engine, &context).await else { return };
+    let is_past_grace = uptime >= Duration::from_millis(grace_ms.unsigned_abs());
+
+    for tenant in tenants {
+        if let Err(error) = deletion::remove_expired(&engine, &tenant, time_ms, is_past_grace).await {
+            tracing::warn!(%tenant, %error, "cannot delete the expired quotes and snapshots of incidents");
+        }
     }
 }
 

@@ -7,11 +7,12 @@ use tricord_model::logs::DETECTED_LEVEL;
 use tricord_model::logs::level::ERROR_LEVELS;
 use tricord_model::{Labels, Signal};
 use tricord_proxy_engine::Error;
-use tricord_proxy_engine::catalog::{CatalogEntry, build_selectors, format_selector};
+use tricord_proxy_engine::catalog::{CatalogEntry, build_selectors, format_selector, resolve_labels};
 
 use super::{SystemReader, TimelineSegment};
 use crate::period::{NANOS_PER_MS, Period};
 use crate::resource::{ServiceFilter, ServiceId};
+use crate::session::CorrelationSession;
 use crate::significance::Proportion;
 
 /// The labels that determine the service of a stream.
@@ -35,6 +36,26 @@ pub(crate) struct LoggedException {
     pub(crate) version: String,
     /// The steps that have records, with their number.
     pub(crate) steps: Vec<(Period, f64)>,
+}
+
+/// Counts the lines of a LogQL query by the name of their service, which is empty if it is unknown.
+#[tricord_runtime::boxed_future]
+pub async fn count_lines_by_service(
+    session: &CorrelationSession<'_>,
+    query: &str,
+    period: Period,
+) -> Result<BTreeMap<String, f64>, Error> {
+    let mut counts: BTreeMap<String, f64> = BTreeMap::new();
+    for series in session.count_lines(query, SERVICE_LABELS, period).await? {
+        let service = resolve_labels(Signal::Logs, &to_labels(&series)).service;
+        *counts.entry(service).or_default() += series.points.iter().map(|(_, lines)| lines).sum::<f64>();
+    }
+    Ok(counts)
+}
+
+fn to_labels(series: &MetricSeries) -> Labels {
+    let pairs = series.labels.iter().filter(|(_, value)| !value.is_empty());
+    Labels::from_pairs(pairs.map(|(name, value)| (name.as_str(), value.as_str())))
 }
 
 impl SystemReader<'_> {
@@ -115,8 +136,7 @@ impl SystemReader<'_> {
 
     /// Returns the service of a series, and the value of its label `name`.
     fn split_labels(&self, series: &MetricSeries, name: &str) -> (ServiceId, String) {
-        let pairs = series.labels.iter().filter(|(_, value)| !value.is_empty());
-        let labels = Labels::from_pairs(pairs.map(|(name, value)| (name.as_str(), value.as_str())));
+        let labels = to_labels(series);
         let service = ServiceId::from(&self.directory.series_resource(Signal::Logs, &labels));
         (service, labels.get(name).unwrap_or_default().to_owned())
     }

@@ -38,6 +38,11 @@ impl CorrelationSession<'_> {
         documents::remove(self.engine, &self.context, kind, name).await.map(drop)
     }
 
+    /// Deletes the earlier versions of the documents of a kind.
+    pub async fn remove_superseded_documents(&self, kind: &str) -> Result<(), Error> {
+        documents::remove_superseded(self.engine, &self.context, kind).await
+    }
+
     /// Runs `edit` while no other request changes the tenant's documents of a kind. `edit` must check `precondition`.
     pub async fn edit_documents(
         &self,

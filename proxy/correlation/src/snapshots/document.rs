@@ -15,11 +15,21 @@ pub(super) fn archive_tenant(snapshot: &Snapshot, owner: &Tenant) -> Result<Tena
     owner.archive(&snapshot.id).map_err(|error| Error::Internal(error.to_string()))
 }
 
-/// Returns the state at `now_ms`. A copy that has outlived its timeout was interrupted.
-pub(super) fn state_at(snapshot: &Snapshot, now_ms: i64) -> SnapshotState {
+/// Returns whether a snapshot has the name that an incident or a hook gives it, and starts before `cutoff_ms`.
+pub(super) fn is_automatic_before(snapshot: &Snapshot, cutoff_ms: i64) -> bool {
+    let Some((prefix, id)) = snapshot.name.split_once('-') else { return false };
+    let lengths: Vec<usize> = id.split('-').map(str::len).collect();
+    let is_automatic = id.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-')
+        && matches!((prefix, lengths.as_slice()), ("incident", [8, 4, 6]) | ("hook", [32] | [32, 1]));
+    is_automatic && snapshot.start_s * 1000 < cutoff_ms
+}
+
+/// Returns the state at `now_ms`, given the tenant's retention horizon. A copy that has outlived its timeout was interrupted.
+pub(super) fn state_at(snapshot: &Snapshot, now_ms: i64, horizon_ms: i64) -> SnapshotState {
     let is_overdue = now_ms > snapshot.created_s * 1000 + COPY_TIMEOUT_MS + COPY_GRACE_PERIOD_MS;
     match snapshot.state {
         SnapshotState::Copying if is_overdue => SnapshotState::Incomplete,
+        SnapshotState::Ready if is_automatic_before(snapshot, horizon_ms) => SnapshotState::Expired,
         state => state,
     }
 }
@@ -41,12 +51,13 @@ impl<'a> SnapshotStore<'a> {
 
     /// Returns the snapshots sorted by name. If conflicting copies share a name, a ready one comes first.
     pub(super) async fn list(&self) -> Result<Vec<Snapshot>, Error> {
+        let horizon_ms = self.engine.settings().horizon_ms(self.tenant, now_ms());
         let mut snapshots = Vec::new();
         for document in documents::list(self.engine, &self.context(), DOCUMENT_KIND).await? {
             let snapshot: Snapshot = serde_json::from_slice(&document.body).map_err(|error| {
                 Error::Internal(format!("corrupt snapshot document {}: {error}", document.name))
             })?;
-            snapshots.push(Snapshot { state: state_at(&snapshot, now_ms()), ..snapshot });
+            snapshots.push(Snapshot { state: state_at(&snapshot, now_ms(), horizon_ms), ..snapshot });
         }
         snapshots.sort_by(|a, b| (&a.name, a.state, &a.id).cmp(&(&b.name, b.state, &b.id)));
         Ok(snapshots)

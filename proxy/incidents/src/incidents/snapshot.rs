@@ -1,4 +1,4 @@
-//! Preserves the telemetry of critical incidents in snapshots, so that it outlives the retention.
+//! Preserves the telemetry of critical incidents in snapshots, which sampling does not affect.
 
 use tricord_api::types::entities::{EntityId, EntityKind};
 use tricord_api::types::incidents::{Incident, IncidentEventKind};
@@ -120,6 +120,24 @@ impl IncidentSnapshots<'_> {
         }
         snapshots::create(self.engine, self.tenant, request, quota).await.map(drop)
     }
+}
+
+/// Runs [`snapshots::remove_expired`], and records the deletions in the timelines of the incidents.
+pub(crate) async fn remove_expired_snapshots(
+    engine: &Engine,
+    tenant: &Tenant,
+    time_ms: i64,
+    cutoff_ms: i64,
+) -> Result<(), Error> {
+    let deleted = snapshots::remove_expired(engine, tenant, time_ms, cutoff_ms).await?;
+    if deleted.is_empty() {
+        return Ok(());
+    }
+
+    let is_affected =
+        |incident: &Incident| incident.snapshot.as_ref().is_some_and(|name| deleted.contains(name));
+    let own = IncidentSnapshots { engine, tenant };
+    own.record(&is_affected, None, "The snapshot has expired.").await
 }
 
 /// Copies the data of an incident to a snapshot. The timeline gets the result, unless a retry may succeed.

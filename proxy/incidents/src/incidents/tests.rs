@@ -187,6 +187,33 @@ fn a_finding_joins_the_incident_whose_evidence_names_its_entity() {
 }
 
 #[test]
+fn redaction_removes_every_copy_of_a_quote_but_no_note() {
+    let text = r#"pay logs "user "swordfish" is locked" often"#;
+    let mut cause = Finding { summary: text.to_owned(), ..harm("web pay", "errors", 0) };
+    cause.evidence.push(CauseEvidence {
+        kind: EvidenceKind::ErrorLogs,
+        description: text.to_owned(),
+        language: tricord_correlation::QueryLanguage::Logql,
+        query: r#"{app="pay"} |= "user" |= "swordfish""#.to_owned(),
+        period: Period { start_ms: 0, end_ms: 1 },
+        count: Some(5),
+    });
+    let mut history = History::default();
+    history.inspect(3..=3, &[cause.clone(), Finding { kind: FindingKind::Anomaly, ..cause }]);
+
+    let incident = &mut history.0[0];
+    add_event(incident, START_S, IncidentEventKind::Note, r#"see "runbook""#, "on-call");
+    assert!(crate::quotes::quotes_before(incident, 1) && !crate::quotes::quotes_before(incident, 0));
+    crate::quotes::redact(incident);
+
+    let json = serde_json::to_string(incident).unwrap();
+    assert!(!json.contains("swordfish") && json.contains("runbook"), "{json}");
+    assert_eq!(incident.summary, r#"pay logs "…" often"#);
+    assert_eq!(incident.cause.evidence[0].query, r#"{app="pay"}"#);
+    assert_eq!(crate::quotes::quoted_period(incident), None);
+}
+
+#[test]
 fn an_inspection_of_an_earlier_time_changes_nothing() {
     let mut history = History::default();
     history.inspect(3..=5, &[harm("web pay", "errors", 0)]);

@@ -1,4 +1,4 @@
-//! `/api/v1/snapshots`: creates, lists and deletes snapshots.
+//! `/api/v1/snapshots`: creates, lists, renames and deletes snapshots.
 
 use tracing::Instrument;
 use tricord_api::types::snapshots::{Snapshot, SnapshotParams};
@@ -12,6 +12,17 @@ use crate::api::typed_handler::{ApiCall, ApiResult, TypedReply};
 pub(super) async fn create(call: ApiCall, params: SnapshotParams) -> ApiResult<Snapshot> {
     let ApiCall { proxy, context, .. } = call;
     let tenant = context.tenants.single()?.clone();
+
+    if !params.rename.is_empty() {
+        let has_scope =
+            !(params.services.is_empty() && params.namespace.is_empty() && params.environment.is_empty());
+        if has_scope || params.start.or(params.end).is_some() {
+            return Err(Error::invalid_parameter("rename", "it allows only the parameter name"));
+        }
+        return TypedReply::new(
+            &snapshots::rename(proxy.engine(), &tenant, &params.rename, params.name).await?,
+        );
+    }
 
     let start_ms =
         params.start.ok_or_else(|| Error::invalid_parameter("start", "a start time is required"))?.0;

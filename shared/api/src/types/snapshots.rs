@@ -11,6 +11,8 @@ parameters! {
     pub struct SnapshotParams {
         /// The name by which queries refer to the snapshot. Required.
         pub name: String,
+        /// An existing snapshot that gets the name, instead of copying data. It excludes the other parameters.
+        pub rename: String,
         /// The service names. Required.
         pub services as "service": Vec<String>,
         /// Defaults to all namespaces.
@@ -66,6 +68,8 @@ pub enum SnapshotState {
     Copying,
     /// The copy or the deletion has not finished. The snapshot can only be deleted.
     Incomplete,
+    /// Tricord created the snapshot, and its data is past the retention. It will be deleted unless it is renamed.
+    Expired,
 }
 
 /// The amount of data in a snapshot.
