@@ -189,12 +189,15 @@ impl<'a> TraceQueryExecutor<'a> {
         self.stale_shards.lock().extend(self.session.context.check_missing(scattered.missing)?);
 
         let omitted_spans = if is_truncated { total.saturating_sub(spans.len() as u64) } else { 0 };
-        let trace = LoadedTrace { spans, omitted_spans };
-        match trace.warning() {
-            Some(warning) if !context.allows_partial() => return Err(Error::Execution(warning)),
-            _ => self.omitted_spans.fetch_add(omitted_spans, Ordering::Relaxed),
-        };
-        Ok((trace, scattered.resources))
+        if omitted_spans > 0 && !context.allows_partial() {
+            return Err(Error::Execution(format!(
+                "the trace has {total} spans, which exceed the response size limit; set partial_response=allow \
+                 to get the first {}, or raise the proxy's max_partial_bytes and memory_limit",
+                spans.len()
+            )));
+        }
+        self.omitted_spans.fetch_add(omitted_spans, Ordering::Relaxed);
+        Ok((LoadedTrace { spans, omitted_spans }, scattered.resources))
     }
 
     /// Returns `missing` plus the possibly stale shards from which traces were loaded.
