@@ -46,7 +46,7 @@ crate::endpoint::endpoints! {
         /// Supported features
         FEATURES = GET ["/features"], Read;
         /// The tenant's [scrape targets](scraping.md). Active targets also have `scraper` and
-        /// `lastSamplesScraped`. Discovery errors and unreachable scrapers are `warnings`. An ingester lists
+        /// `lastSamplesScraped`. Discovery errors are `warnings`. An ingester lists
         /// only its own targets.
         TARGETS = GET ["/targets"], Read;
         /// The tenant's scrape pools
