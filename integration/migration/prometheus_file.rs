@@ -65,7 +65,7 @@ async fn applies_and_reloads_jobs_rules_and_alerting() -> Result<()> {
         format!(
             "global: {{scrape_interval: 1s, evaluation_interval: 1s, external_labels: {{site: {site}}}}}\n\
              rule_files: [{rule_files}]\nscrape_config_files: [jobs-*.yml]\n\
-             storage: {{tsdb: {{out_of_order_time_window: 1h}}}}\n{}{}",
+             storage: {{tsdb: {{out_of_order_time_window: 1h}}}}\nruntime: {{gogc: 50}}\n{}{}",
             alerting_section(alertmanager),
             jobs_section("main", &exporter),
         )
@@ -95,7 +95,7 @@ async fn applies_and_reloads_jobs_rules_and_alerting() -> Result<()> {
     let config = shop.get("/api/v1/status/config", &[]).await?.json()?["data"]["yaml"].take();
     ensure!(config.as_str().is_some_and(|text| text.contains(r#""scrape_interval": "1s""#)), "{config}");
     let log = tricord.log();
-    let warnings = log.lines().filter(|line| line.contains("ignoring a key") && line.contains("storage"));
+    let warnings = log.lines().filter(|line| line.contains("ignoring a key") && line.contains("runtime"));
     ensure!(warnings.count() == 1, "{log}");
 
     // An invalid included file keeps the previous jobs.
@@ -187,13 +187,13 @@ fn check_reports_counts_and_warnings() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let path = dir.path().join("prometheus.yml");
     std::fs::write(dir.path().join("alerts.yml"), ALERT_RULES)?;
-    let text = "rule_files: [alerts.yml, gone.yml]\nremote_write: [{url: u}]\n\
+    let text = "rule_files: [alerts.yml, gone.yml]\nremote_read: [{url: u}]\n\
                 scrape_configs: [{job_name: a}, {job_name: b}]\n";
     std::fs::write(&path, text)?;
     let output = check(&path)?;
     let [stdout, stderr] = [&output.stdout, &output.stderr].map(|bytes| String::from_utf8_lossy(bytes));
     ensure!(output.status.success() && stdout.contains("2 jobs, 1 rule group, no errors"), "{output:?}");
-    ensure!(stderr.contains("remote_write") && stderr.contains("gone.yml"), "{stderr}");
+    ensure!(stderr.contains("remote_read") && stderr.contains("gone.yml"), "{stderr}");
     Ok(())
 }
 

@@ -22,6 +22,10 @@ pub(crate) fn run(arguments: &CheckScrapeConfigArguments) -> Result<()> {
 
 pub(super) fn check_file(path: &Path) -> Result<()> {
     let summary = check_prometheus_file(path)?;
+    for requirement in &summary.required_settings {
+        table::print(&format!("{}: {requirement}\n", path.display()))?;
+    }
+
     let jobs = table::format_count(summary.jobs as u64, "job");
     let groups = table::format_count(summary.rule_groups as u64, "rule group");
     table::print(&format!("{}: {jobs}, {groups}, no errors\n", path.display()))

@@ -22,6 +22,11 @@ pub trait FileContent: Clone + PartialEq + Send + 'static {
     /// Parses and validates the content.
     fn parse(&self) -> Result<Self::ParsedConfig>;
 
+    /// Fails if the content cannot replace `current` without a restart.
+    fn check_reload(&self, _current: &Self) -> Result<()> {
+        Ok(())
+    }
+
     /// Returns the name of the setting and a digest of the content, if that must be equal on all processes.
     fn shared_digest(&self) -> Option<(&'static str, u64)> {
         None

@@ -4,6 +4,8 @@
 //! part is a [`WatchedFile`] of its own, so that a process reads only the files that its role needs. The
 //! path of each is the value of the setting, `[TENANT@]FILE`.
 
+mod required_settings;
+
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -11,15 +13,18 @@ use std::sync::Arc;
 use anyhow::{Context, Error, Result, bail};
 use flate2::read::MultiGzDecoder;
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use tricord_http_client::redact_value;
 use tricord_ingester::ScrapeConfig;
 use tricord_model::{HumanDuration, Tenant};
 use tricord_ruler::{GroupMap, parse_rule_files};
 use tricord_rules::RuleGroup;
 
+use self::required_settings::{RequiredSetting, ServerSections};
 use crate::config::digest;
 use crate::config::file::{self, FileContent, WatchedFile};
 use crate::config::glob;
+use crate::config::settings::Settings;
 
 const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];
 /// The environment variables that prometheus-operator refers to as `$(NAME)`, with their defaults. Its
@@ -38,6 +43,8 @@ pub(crate) type PrometheusAlertingFile = WatchedFile<PrometheusAlertingContent>;
 pub(crate) struct PrometheusFileSummary {
     pub(crate) jobs: usize,
     pub(crate) rule_groups: usize,
+    /// The settings without which a process does not start with this file.
+    pub(crate) required_settings: Vec<String>,
 }
 
 /// Validates all parts of the file. The error has one line for each problem.
@@ -51,7 +58,12 @@ pub(crate) fn check_prometheus_file(setting: &Path) -> Result<PrometheusFileSumm
         let separator = if problems.len() == 1 { " " } else { "\n  " };
         bail!("scrape configuration {}:{separator}{}", setting.display(), problems.join(separator));
     };
-    Ok(PrometheusFileSummary { jobs: jobs.job_count(), rule_groups: groups.len() })
+    let required = PrometheusText::read(setting)?.required_settings()?;
+    Ok(PrometheusFileSummary {
+        jobs: jobs.job_count(),
+        rule_groups: groups.len(),
+        required_settings: required.iter().map(RequiredSetting::describe).collect(),
+    })
 }
 
 /// Parses one part, or adds its problems. A problem of all parts, such as a syntax error, is added once.
@@ -133,7 +145,15 @@ impl PrometheusText {
     }
 
     fn references(&self) -> Result<FileReferences> {
-        tricord_yaml::from_prometheus_str::<FileReferences, _>(&self.text, Ok).map_err(|errors| {
+        self.deserialize()
+    }
+
+    fn required_settings(&self) -> Result<Vec<RequiredSetting>> {
+        self.deserialize::<ServerSections>()?.required_settings()
+    }
+
+    fn deserialize<T: DeserializeOwned>(&self) -> Result<T> {
+        tricord_yaml::from_prometheus_str::<T, _>(&self.text, Ok).map_err(|errors| {
             let lines: Vec<String> = errors.iter().map(|error| redact_value(&error.to_string())).collect();
             Error::msg(lines.join("\n"))
         })
@@ -184,6 +204,26 @@ pub(crate) struct ScrapeJobsContent {
     included: ReferencedFiles,
 }
 
+impl ScrapeJobsContent {
+    /// Fails if the process would keep other data than a Prometheus with this file.
+    pub(crate) fn check_settings(&self, settings: &Settings) -> Result<()> {
+        self.check_required(|required| required.is_met_by(settings))
+    }
+
+    fn check_required(&self, is_met: impl Fn(&RequiredSetting) -> bool) -> Result<()> {
+        let required = self.main.required_settings()?;
+        let unmet: Vec<String> =
+            required.iter().filter(|setting| !is_met(setting)).map(RequiredSetting::describe).collect();
+        if !unmet.is_empty() {
+            bail!(
+                "scrape configuration: {}; restart with these settings, or remove the keys",
+                unmet.join("; ")
+            );
+        }
+        Ok(())
+    }
+}
+
 impl FileContent for ScrapeJobsContent {
     type ParsedConfig = ScrapeConfig;
     const DESCRIPTION: &'static str = "scrape configuration";
@@ -200,6 +240,11 @@ impl FileContent for ScrapeJobsContent {
             false => ReferencedFiles::default(),
         };
         Ok(Self { main, included })
+    }
+
+    fn check_reload(&self, current: &Self) -> Result<()> {
+        let met = current.main.required_settings()?;
+        self.check_required(|required| met.contains(required))
     }
 
     fn parse(&self) -> Result<ScrapeConfig> {
@@ -330,6 +375,22 @@ mod tests {
 
         write("p.yml", "scrape_configs: ]");
         assert_eq!(check_prometheus_file(&path).err().unwrap().to_string().lines().count(), 1);
+    }
+
+    #[test]
+    fn neither_a_start_nor_a_reload_ignores_the_retention() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("p.yml");
+        let [without, with] = ["storage:\notlp:\n", "storage: {tsdb: {retention: {time: 1y}}}"].map(|text| {
+            std::fs::write(&path, text).unwrap();
+            ScrapeConfigFile::load(&path).unwrap().content
+        });
+
+        without.check_settings(&Settings::default()).unwrap();
+        without.check_reload(&with).unwrap();
+        for result in [with.check_settings(&Settings::default()), with.check_reload(&without)] {
+            assert!(result.unwrap_err().to_string().contains("requires --retention="));
+        }
     }
 
     #[test]

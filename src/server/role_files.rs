@@ -28,6 +28,9 @@ impl RoleFiles {
             files.log_rules = LogRulesFile::open(&settings.log_rules)?;
             files.kafka = KafkaConfigFile::open(&settings.kafka_config)?;
             files.scrape_config = open_prometheus_file(&settings.scrape_config)?;
+            if let Some(file) = &files.scrape_config {
+                file.content.check_settings(settings)?;
+            }
         }
         if matches!(role, ProcessRole::All | ProcessRole::Querier | ProcessRole::Proxy) {
             files.trace_rules = TraceRulesFile::open(&settings.trace_rules)?;

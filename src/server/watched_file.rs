@@ -129,5 +129,6 @@ fn read_if_changed<C: FileContent>(path: &Path, current: &C) -> Result<Option<(C
         return Ok(None);
     }
     let parsed = content.parse()?;
+    content.check_reload(current)?;
     Ok(Some((content, parsed)))
 }

@@ -3,7 +3,7 @@
 //! A key that affects scraping is either supported or rejected with its name and position. One error lists all
 //! rejected keys. Keys for other parts of a Prometheus server are ignored and listed in
 //! [`ScrapeConfig::ignored_keys`]. The ruler reads `rule_files`, `alerting` and the related `global` keys
-//! separately. Nothing here reads a file.
+//! separately, and the binary compares `storage` and `otlp` with its settings. Nothing here reads a file.
 
 mod global;
 mod job;
@@ -55,11 +55,13 @@ struct MainFile {
     _rule_files: IgnoredAny,
     #[serde(rename = "alerting")]
     _alerting: IgnoredAny,
-    remote_write: Option<IgnoredAny>,
+    remote_write: Vec<IgnoredAny>,
     remote_read: Option<IgnoredAny>,
-    storage: Option<IgnoredAny>,
+    #[serde(rename = "storage")]
+    _storage: IgnoredAny,
     tracing: Option<IgnoredAny>,
-    otlp: Option<IgnoredAny>,
+    #[serde(rename = "otlp")]
+    _otlp: IgnoredAny,
     runtime: Option<IgnoredAny>,
 }
 
@@ -82,13 +84,15 @@ impl ScrapeConfig {
 
     fn from_main_file(file: MainFile, dir: &Path) -> Result<Self, InvalidSection> {
         file.global.validate().map_err(|error| InvalidSection::new(&["global"], error.0))?;
+        if !file.remote_write.is_empty() {
+            let message =
+                "remote_write is not supported, so its destinations would receive nothing; remove it";
+            return Err(InvalidSection::new(&[], message.to_owned()));
+        }
 
         let ignored = [
-            ("remote_write", file.remote_write),
             ("remote_read", file.remote_read),
-            ("storage", file.storage),
             ("tracing", file.tracing),
-            ("otlp", file.otlp),
             ("runtime", file.runtime),
             ("query_log_file", file.global.query_log_file),
             ("scrape_failure_log_file", file.global.scrape_failure_log_file),

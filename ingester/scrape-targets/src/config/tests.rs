@@ -156,9 +156,15 @@ fn settings_are_equal_unless_a_rule_changes() {
 #[test]
 fn lists_each_ignored_key_once() {
     let text = file("query_log_file: q, scrape_failure_log_file: f", "scrape_failure_log_file: g")
-        + "remote_write: [{url: u}]\nstorage: {tsdb: {}}\nruntime: {gogc: 50}\nrule_files: [r]\n";
-    let expected = ["query_log_file", "remote_write", "runtime", "scrape_failure_log_file", "storage"];
+        + "remote_read: [{url: u}]\nstorage: {tsdb: {}, exemplars: {}}\nruntime: {gogc: 50}\nrule_files: [r]\n";
+    let expected = ["query_log_file", "remote_read", "runtime", "scrape_failure_log_file"];
     assert_eq!(parse(&text).unwrap().ignored_keys(), expected);
+}
+
+#[test]
+fn remote_write_is_rejected() {
+    let error = parse("remote_write: [{url: u}]\n").unwrap_err();
+    assert!(error.contains("remote_write is not supported"), "{error}");
 }
 
 #[test]
