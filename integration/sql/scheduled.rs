@@ -200,8 +200,26 @@ async fn failing_periods_are_retried_and_tables_follow_their_query() -> Result<(
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn full_tables_take_no_more_rows() -> Result<()> {
+    let tricord =
+        SingleProcess::builder(BINARY).flags(["--rules-max-table-bytes=8KiB", "--shards=1"]).start().await?;
+    let client = tricord.client();
+    let sql = "SELECT md5(value::text) AS hash FROM range(150)";
+    put_rules(&client, vec![json!({ "table": "hashes", "sql": sql })]).await?;
+
+    eventually(TIMEOUT, || async {
+        let rules = fetch_rules(&client).await?;
+        ensure!(json!(rules).to_string().contains("rules.max_table_bytes"), "{rules:?}");
+        Ok(())
+    })
+    .await?;
+    ensure!(query_rows(&client, "SELECT count(*) >= 150 FROM scheduled.hashes").await? == json!([[true]]));
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs faketime"]
-async fn shorter_retention_can_be_undone() -> Result<()> {
+async fn shorter_retention_can_be_undone_and_tables_without_rules_expire() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let file = dir.path().join("rules.yaml");
     let set_retention = |retention: &str| {
@@ -226,6 +244,11 @@ async fn shorter_retention_can_be_undone() -> Result<()> {
     let query = "SELECT min(period_end) AS oldest FROM scheduled.ones";
     let oldest = query_rows(&client, query).await?;
 
+    let former = tricord.client().with_tenant("former");
+    put_rules(&former, vec![json!({"table": "ones", "sql": "SELECT 1 AS n", "retention": "1h"})]).await?;
+    eventually(TIMEOUT, || query_rows(&former, query)).await?;
+    former.request("DELETE", &format!("{CONFIG_API}/jobs"), String::new()).await?.success()?;
+
     tricord.kill().await?;
     clock.set_offset(0)?;
     set_retention("1h")?;
@@ -237,6 +260,11 @@ async fn shorter_retention_can_be_undone() -> Result<()> {
     })
     .await?;
     assert_ne!(query_rows(&client, query).await?, oldest);
+    eventually(TIMEOUT, || async {
+        ensure!(send_query(&former, query, &[]).await?.status == 400, "the expired table still exists");
+        Ok(())
+    })
+    .await?;
 
     set_retention("30d")?;
     eventually(TIMEOUT, || async {

@@ -97,6 +97,12 @@ pub trait ScheduledBackend: Send + Sync + 'static {
         interval_ms: i64,
     ) -> Result<PeriodOutput, String>;
 
+    /// Returns the tenants that have stored data.
+    ///
+    /// # Errors
+    /// If the metadata service is unavailable.
+    async fn list_tenants(&self) -> Result<Vec<Tenant>, String>;
+
     /// Deletes the tenant's expired results. `retentions_ms` has the [`ScheduledRule::id`] of each of its rules,
     /// with the retention of its table, or 0.
     ///

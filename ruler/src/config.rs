@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tricord_api::types::inspection::Severity;
-use tricord_model::HumanDuration;
+use tricord_model::{ByteSize, HumanDuration};
 
 const MAX_LOG_LINES: u32 = 20;
 /// The length of the inspected window. A longer interval would skip requests.
@@ -35,6 +35,9 @@ pub struct Config {
     /// files. If empty, such rules fail.
     #[schemars(extend("x-value" = "DIR|URL"))]
     pub parquet_location: String,
+    /// Maximum total size of one tenant's scheduled tables. Above it, the rules that write tables fail until rows
+    /// expire.
+    pub max_table_bytes: ByteSize,
     /// Add the labels `incident` and `incident_role` to alerts, so that Alertmanager can group all alerts
     /// caused by one fault into one notification.
     pub incidents: bool,
@@ -103,6 +106,7 @@ impl Default for Config {
             max_concurrent_evaluations: 4,
             catch_up: HumanDuration::from_days(1),
             parquet_location: String::new(),
+            max_table_bytes: ByteSize::mib(10 << 10),
             incidents: false,
             hints: true,
             log_lines: 0,

@@ -181,12 +181,21 @@ impl Ruler {
             }
         };
 
+        let expire_tables = async {
+            store.wait_for_objects(shutdown).await;
+            tokio::select! {
+                () = scheduled::expire_orphaned_tables(&self.context) => {}
+                () = shutdown.cancelled() => {}
+            }
+        };
+
         let use_leases = async {
             tokio::join!(evaluate, notify);
             store.release_leases().await;
         };
         tokio::join!(
             use_leases,
+            expire_tables,
             self.context.sender.run(stop_sending.clone()),
             store.watch_metadata(shutdown)
         );

@@ -7,6 +7,7 @@
 
 mod period_clock;
 
+use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -18,6 +19,7 @@ use tricord_rules::{GroupState, RuleGroup, RuleHealth, ScheduledRule, ScheduledT
 use tricord_runtime::{Backoff, now_ms};
 
 use crate::backend::Temporality;
+use crate::context::RulerContext;
 use crate::evaluation::GroupEvaluator;
 use crate::group_status::{EvaluationStats, GroupStatus, GroupStatusCell, ScheduledRuleStatus};
 use period_clock::PeriodClock;
@@ -62,6 +64,26 @@ pub(crate) async fn run_while_responsible(
         _ = rules => {}
         () = runner.remove_expired_periodically() => {}
         () = wait_for_responsibility(evaluator, false) => {}
+    }
+}
+
+/// Applies the retention to the tables of the tenants that have no scheduled rules anymore, and never returns. Such a
+/// tenant has no lease, so every process does this.
+pub(crate) async fn expire_orphaned_tables(context: &RulerContext) {
+    tokio::time::sleep(EXPIRY_DELAY).await;
+    loop {
+        for tenant in context.scheduled.list_tenants().await.unwrap_or_default() {
+            let Ok(set) = context.groups.all().await else { break };
+            if set.groups.iter().any(|(key, group)| key.tenant == tenant && !group.scheduled_rules.is_empty())
+            {
+                continue;
+            }
+
+            if let Err(reason) = context.scheduled.remove_expired(&tenant, &BTreeMap::new()).await {
+                tracing::warn!(%tenant, reason, "failed to remove expired results of scheduled rules");
+            }
+        }
+        tokio::time::sleep(EXPIRY_INTERVAL).await;
     }
 }
 

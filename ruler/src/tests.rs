@@ -189,6 +189,10 @@ impl ScheduledBackend for MemoryBackend {
         unreachable!()
     }
 
+    async fn list_tenants(&self) -> Result<Vec<Tenant>, String> {
+        unreachable!()
+    }
+
     async fn remove_expired(&self, _: &Tenant, _: &BTreeMap<String, i64>) -> Result<(), String> {
         unreachable!()
     }

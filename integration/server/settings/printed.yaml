@@ -216,6 +216,7 @@ rules:
   max_concurrent_evaluations: 9
   catch_up: 6h
   parquet_location: /srv/exports
+  max_table_bytes: 3GiB
   incidents: true
   hints: false
   log_lines: 7

@@ -169,6 +169,7 @@ proxy:
   sql_max_spill_bytes: 2GiB
 rules:
   parquet_location: /srv/exports
+  max_table_bytes: 3GiB
   evaluation_interval: 30s
   query_offset: 5s
   resend_delay: 2m

@@ -14,7 +14,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use bytes::Bytes;
 use tricord_fragment::FragmentBody;
-use tricord_fragment::log::LogLinesQuery;
+use tricord_fragment::log::{LogLinesQuery, LogStreamsQuery, StreamDetail};
 use tricord_model::time_units::NANOS_PER_MS;
 use tricord_model::{DeletionSpec, Labels, Matcher, ShardId, Tenant};
 use tricord_routing::target_shard;
@@ -23,7 +23,7 @@ use crate::context::QueryContext;
 use crate::delete_command::delete_in_shards;
 use crate::engine::Engine;
 use crate::error::Error;
-use crate::merge::logql::merge_lines;
+use crate::merge::logql::{merge_lines, merge_totals};
 use crate::plan::target::ScrapeTarget;
 use crate::resources::MAX_INLINE_MERGE_BYTES;
 use crate::scatter::{ReplicaSelection, ShardSelection};
@@ -115,6 +115,26 @@ impl<'a> Journal<'a> {
         // Archives read as empty until the format level is known to support them.
         wait_until_writable(self.engine, &self.archive).await?;
         Ok(self.fetch_entries(stream, 0..before_ms, 1, false).await?.first().map(|entry| entry.time_ms))
+    }
+
+    /// Returns the size of the streams named `stream` in all journals of the tenant.
+    ///
+    /// # Errors
+    /// [`Error::Unavailable`] if a shard is missing.
+    #[tricord_runtime::boxed_future]
+    pub async fn tenant_bytes(&self, stream: &str) -> Result<u64, Error> {
+        let body = FragmentBody::LogStreams(LogStreamsQuery {
+            matchers: vec![vec![Matcher::equal("stream", stream)]],
+            start_ns: 0,
+            end_ns: (tricord_runtime::now_ms() + MAX_CLOCK_SKEW_MS) * NANOS_PER_MS,
+            detail: StreamDetail::Totals,
+        });
+
+        let mut result =
+            fetch(self.engine, &self.context, ShardSelection::All, ReplicaSelection::Few, body).await?;
+        self.context.check_missing(std::mem::take(&mut result.missing))?;
+        // Base64 adds a third, which compression removes again.
+        Ok(merge_totals(result.partials)?.bytes / 4 * 3)
     }
 
     /// Deletes the entries of all streams that are older than `time_ms`. This uses one of the shard's

@@ -201,7 +201,11 @@ impl JobStore<'_> {
         stored.ok_or_else(|| Error::Unavailable("the stored result of the period is not readable".to_owned()))
     }
 
-    fn journal(&self) -> Result<Journal<'_>, Error> {
+    /// Returns the job's journal, with a new deadline.
+    ///
+    /// # Errors
+    /// If the tenant cannot have archives.
+    pub fn journal(&self) -> Result<Journal<'_>, Error> {
         Journal::new(self.engine, &self.context(), &self.id)
     }
 }
@@ -219,7 +223,8 @@ fn new_context(engine: &Engine, tenant: &Tenant) -> QueryContext {
 }
 
 /// Deletes the expired results of a tenant's jobs. A job that is not in `retentions_ms` is removed completely
-/// once all its results have expired.
+/// once all its results have expired. If `retentions_ms` is empty, the caller holds no lease and may not know the
+/// tenant's rules, so only tables expire.
 ///
 /// # Errors
 /// The last error, after all jobs have been tried.
@@ -231,6 +236,10 @@ pub async fn remove_expired(
 ) -> Result<(), Error> {
     let mut result = Ok(());
     for mut job in JobInfo::list(engine, &new_context(engine, tenant)).await? {
+        if retentions_ms.is_empty() && job.columns.is_empty() {
+            continue;
+        }
+
         // The stored retention changes only when a period runs.
         let configured_ms = retentions_ms.get(&job.id).copied();
         job.retention_ms = job.retention_ms.max(configured_ms.unwrap_or(0));
@@ -285,9 +294,10 @@ async fn expire_job(
     }
 
     // Keep the progress, and the results of the periods that end and start there.
-    let cutoff_ms = cutoff_ms.min(progress_ms.saturating_sub(job.max_interval_ms));
-    if journal.read(PROGRESS_STREAM, 0..cutoff_ms.saturating_sub(DELETE_INTERVAL_MS), 1).await?.is_empty() {
+    let kept_ms = progress_ms.saturating_sub(job.max_interval_ms);
+    let overdue_ms = cutoff_ms.saturating_sub(DELETE_INTERVAL_MS).min(kept_ms);
+    if journal.read(PROGRESS_STREAM, 0..overdue_ms, 1).await?.is_empty() {
         return Ok(());
     }
-    journal.delete_before(cutoff_ms).await
+    journal.delete_before(cutoff_ms.min(kept_ms)).await
 }

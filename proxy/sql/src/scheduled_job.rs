@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use datafusion::scalar::ScalarValue;
-use tricord_model::{Labels, Sample};
+use tricord_model::{ByteSize, Labels, Sample};
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::scheduled_jobs::{JOURNAL_RETENTION_MS, JobStore, MAX_PAYLOAD_BYTES, PeriodResult};
 use tricord_runtime::now_ms;
@@ -36,12 +36,14 @@ impl ScheduledJob<'_> {
     /// the stored period, which differs from `period.end` if the interval has changed since it was stored.
     ///
     /// # Errors
-    /// If the query fails, its result cannot be stored, or a shard is unavailable.
+    /// If the query fails, its result cannot be stored, the tenant's tables would exceed `max_bytes`, or a shard
+    /// is unavailable.
     pub async fn write_table(
         &self,
         period: Range<i64>,
         interval_ms: i64,
         retention_ms: i64,
+        max_bytes: ByteSize,
     ) -> Result<i64, Error> {
         let result = self.load_or_run(ROWS_STREAM, period).await?;
         let schema = read_schema(result.payload.clone())?;
@@ -52,6 +54,15 @@ impl ScheduledJob<'_> {
         }
         let columns = encode_columns(result.payload.clone())?;
         self.store.save_info(interval_ms, retention_ms, columns).await?;
+
+        // This comes last, so that a shorter retention takes effect while the tables are full.
+        let journal = self.store.journal()?;
+        if journal.tenant_bytes(ROWS_STREAM).await? + result.payload.len() as u64 > max_bytes.as_u64() {
+            return Err(Error::Execution(format!(
+                "the tenant's scheduled tables would exceed the limit of {max_bytes}; shorten their retention, or \
+                 raise rules.max_table_bytes"
+            )));
+        }
         Ok(self.store.commit(ROWS_STREAM, &result).await?.end_ms)
     }
 

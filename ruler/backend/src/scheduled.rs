@@ -3,7 +3,9 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 use std::sync::Arc;
+use std::time::Duration;
 
+use tricord_cluster_status::ClusterView;
 use tricord_model::Tenant;
 use tricord_proxy_engine::Engine;
 use tricord_proxy_engine::scheduled_jobs::{self, JobStore};
@@ -11,6 +13,8 @@ use tricord_ruler::{PeriodOutput, ScheduledBackend};
 use tricord_rules::{ScheduledRule, ScheduledTask};
 
 use crate::rollup::RollupJob;
+
+const STATUS_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Runs scheduled rules in the proxy of this process.
 pub struct ProxyScheduledBackend {
@@ -58,6 +62,12 @@ impl ScheduledBackend for ProxyScheduledBackend {
                     .to_owned())
             }
         }
+    }
+
+    async fn list_tenants(&self) -> Result<Vec<Tenant>, String> {
+        let status = self.engine.scatter().cluster().status(STATUS_TIMEOUT).await;
+        let view = ClusterView::new(&status.map_err(|error| error.to_string())?);
+        Ok(view.tenants.iter().filter_map(|usage| Tenant::new(&usage.tenant).ok()).collect())
     }
 
     async fn remove_expired(

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Context;
-use tricord_model::Tenant;
+use tricord_model::{ByteSize, Tenant};
 use tricord_object_storage::StorageLocation;
 use tricord_proxy_engine::scheduled_jobs::JobStore;
 use tricord_proxy_sql::{ScheduledJob, SqlEngine};
@@ -18,6 +18,7 @@ const NO_LOCATION: &str = "the server has no location for Parquet files; set rul
 pub struct SqlRuleRunner {
     sql: Arc<SqlEngine>,
     files: Option<StorageLocation>,
+    max_table_bytes: ByteSize,
 }
 
 impl SqlRuleRunner {
@@ -25,7 +26,11 @@ impl SqlRuleRunner {
     pub fn new(sql: Arc<SqlEngine>, config: &Config) -> anyhow::Result<Self> {
         let location = Some(config.parquet_location.as_str()).filter(|location| !location.is_empty());
         let files = location.map(|location| StorageLocation::open(Path::new(location), std::env::vars_os()));
-        Ok(Self { sql, files: files.transpose().context("rules.parquet_location")? })
+        Ok(Self {
+            sql,
+            files: files.transpose().context("rules.parquet_location")?,
+            max_table_bytes: config.max_table_bytes,
+        })
     }
 
     /// Implements [`run_period`](tricord_ruler::ScheduledBackend::run_period) for a SQL rule.
@@ -41,7 +46,8 @@ impl SqlRuleRunner {
         let result = match sink {
             SqlSink::Metrics => job.compute_samples(period, interval_ms, &rule.name, &rule.labels).await,
             SqlSink::Table { retention_ms } => {
-                job.write_table(period, interval_ms, retention_ms).await.map(|end_ms| (end_ms, Vec::new()))
+                let written = job.write_table(period, interval_ms, retention_ms, self.max_table_bytes).await;
+                written.map(|end_ms| (end_ms, Vec::new()))
             }
             SqlSink::Parquet => {
                 let files = self.files.as_ref().ok_or(NO_LOCATION)?;
