@@ -89,22 +89,7 @@ async fn restore_pinned(
 ) -> Result<BackupManifest> {
     let RestoreOptions { allow_partial, max_bytes_per_s, replication_timeout, timeout, .. } = options;
     let (location, manifest) = repository::find_backup(from, reporter).await?;
-    ensure!(
-        manifest.copies.iter().any(|copy| copy.seq > 0),
-        "backup {} contains no data; specify another backup",
-        manifest.name
-    );
-    if !manifest.missing.is_empty() && !allow_partial {
-        let missing = manifest.missing.iter().map(u32::to_string).collect::<Vec<_>>().join(", ");
-        bail!("the backup is missing shards {missing}; use --partial to restore the other shards");
-    }
-    for name in manifest.copies.iter().flat_map(|copy| &copy.missing_cold_files) {
-        ensure!(
-            allow_partial,
-            "the backup is missing cold storage file {name}; use --partial to restore the other data"
-        );
-        reporter.report_message(format!("cold storage file {name} is skipped: it is not in the backup"));
-    }
+    check_contents(&manifest, allow_partial, reporter)?;
 
     let mut deletions = LaterDeletions::find(&location, &manifest, reporter).await?;
     deletions.select(options.keep_deleted_tenants, options.keep_deleted_data, reporter);
@@ -156,6 +141,10 @@ async fn restore_pinned(
             Some(resharding) => resharding.run().await?,
             None => job.restore_shards().await?,
         }
+        // Deletes need `min_insync` replicas. Wait while the deleted data is unreadable and the restore can be resumed.
+        if !is_resharding && !deletions.data.is_empty() {
+            job.wait_for_replication(replication_timeout).await?;
+        }
         job.restore_tenants(timeout)
             .await
             .context("cannot restore the limits, tokens, rules and silences of tenants")?;
@@ -172,14 +161,36 @@ async fn restore_pinned(
             "the restore has finished, but not every data node has confirmed it: {error:#}"
         ));
     }
+    delete_data(Vec::from_iter(deletions.data)).await?;
     if let Some(warning) = job.manifest.configuration.retention_warning(cluster).await {
         reporter.report_message(warning);
     }
     // A write is replicated before it is acknowledged.
-    let replicated = if is_resharding { Ok(()) } else { job.wait_for_replication(replication_timeout).await };
-    // A delete needs `min_insync` replicas. If they are missing, its error is the more important one.
-    delete_data(Vec::from_iter(deletions.data)).await.and(replicated)?;
+    if !is_resharding {
+        job.wait_for_replication(replication_timeout).await?;
+    }
     Ok(job.manifest)
+}
+
+/// Rejects an empty backup, and one that omits shards or cold files unless `allow_partial` is set.
+fn check_contents(manifest: &BackupManifest, allow_partial: bool, reporter: ProgressReporter) -> Result<()> {
+    ensure!(
+        manifest.copies.iter().any(|copy| copy.seq > 0),
+        "backup {} contains no data; specify another backup",
+        manifest.name
+    );
+    if !manifest.missing.is_empty() && !allow_partial {
+        let missing = manifest.missing.iter().map(u32::to_string).collect::<Vec<_>>().join(", ");
+        bail!("the backup is missing shards {missing}; use --partial to restore the other shards");
+    }
+    for name in manifest.copies.iter().flat_map(|copy| &copy.missing_cold_files) {
+        ensure!(
+            allow_partial,
+            "the backup is missing cold storage file {name}; use --partial to restore the other data"
+        );
+        reporter.report_message(format!("cold storage file {name} is skipped: it is not in the backup"));
+    }
+    Ok(())
 }
 
 impl RestoreJob<'_> {

@@ -10,7 +10,9 @@ use crate::BINARY;
 use crate::faults::run_tricord;
 
 async fn start() -> Result<SingleProcess> {
-    SingleProcess::builder(BINARY).flags(["--shards=1", ADMIN_API_FLAG]).start().await
+    // Span metrics retain the WAL for a minute, which would delay the deletion of a tenant.
+    let flags = ["--shards=1", ADMIN_API_FLAG, "--querier-span-metrics-enabled=false"];
+    SingleProcess::builder(BINARY).flags(flags).start().await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -14,8 +14,9 @@ use crate::journal::{Journal, JournalEntry};
 /// The name of the journal and of its only stream.
 const NAME: &str = "deletions";
 const DAY_MS: i64 = 86_400_000;
-/// The number of days for which an entry is kept, and within which a backup must copy it.
-const RETENTION_DAYS: i64 = 90;
+/// The number of days for which an entry is kept. It suffices for monthly backups, and is no longer because a line filter
+/// can quote the deleted text.
+const RETENTION_DAYS: i64 = 35;
 /// Maximum number of entries per read.
 const PAGE_ENTRIES: u32 = 1_000;
 
@@ -23,7 +24,7 @@ fn open(engine: &Engine) -> Result<Journal<'_>, Error> {
     Journal::new(engine, &engine.context(Tenant::self_monitoring().into(), now_ms()), NAME)
 }
 
-/// Records a deletion durably, and removes expired entries.
+/// Records a deletion durably.
 #[tricord_runtime::boxed_future]
 pub(crate) async fn record(engine: &Engine, tenant: &Tenant, deletion: &DeletionSpec) -> Result<(), Error> {
     if !engine.supports_archives() {
@@ -39,14 +40,20 @@ pub(crate) async fn record(engine: &Engine, tenant: &Tenant, deletion: &Deletion
         journal.append(NAME, &entry).await?;
         let stored = journal.read(NAME, entry.time_ms..entry.time_ms + 1, 1).await?;
         if stored.iter().all(|stored| *stored == entry) {
-            break;
+            return Ok(());
         }
         entry.time_ms = now_ms().max(entry.time_ms + 1);
     }
+}
+
+/// Removes the entries that have expired at `time_ms`.
+#[tricord_runtime::boxed_future]
+pub(crate) async fn remove_expired(engine: &Engine, time_ms: i64) -> Result<(), Error> {
+    let journal = open(engine)?;
 
     // The cutoff is a whole day, so this uses at most one tombstone per day.
     let cutoff_ms = (time_ms / DAY_MS - RETENTION_DAYS) * DAY_MS;
-    if journal.last_time_ms(NAME, cutoff_ms).await?.is_some() {
+    if !journal.read(NAME, 0..cutoff_ms, 1).await?.is_empty() {
         journal.delete_before(cutoff_ms).await?;
     }
     Ok(())

@@ -8,6 +8,7 @@ use tricord_model::Tenant;
 use tricord_wire::proto::datanode::NodeStatusRequest;
 
 use crate::context::QueryContext;
+use crate::deletion_log;
 use crate::documents;
 use crate::engine::Engine;
 use crate::error::Error;
@@ -246,6 +247,12 @@ pub async fn remove_expired(
 
         let context = new_context(engine, tenant);
         result = expire_job(engine, &context, &job, configured_ms.is_some()).await.and(result);
+    }
+
+    // The log of deletions is the only journal that belongs to no job.
+    if *tenant == Tenant::self_monitoring() {
+        let (time_ms, _) = read_expiry_clock(engine, &new_context(engine, tenant)).await?;
+        deletion_log::remove_expired(engine, time_ms).await?;
     }
     result
 }

@@ -144,7 +144,7 @@ pub async fn remove_expired(
     let mut ids = Vec::new();
     for incident in incidents {
         let session = new_session(engine, tenant).in_background();
-        // Log retention rules and restores remove lines without a request to this proxy.
+        // Log retention rules remove lines without a request to this proxy.
         let is_visible = !quotes_before(&incident, session.horizon_ms()?);
         if quotes_before(&incident, cutoff_ms)
             || (is_visible && has_lost_lines(&session, &incident).await.unwrap_or(false))

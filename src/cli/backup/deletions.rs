@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, ensure};
 use tricord_cli::stderr;
-use tricord_correlation::deletion::{delete_records, erase_traces};
+use tricord_incidents::deletion::{delete_records, erase_traces};
 use tricord_metadata_client::ClusterHandle;
 use tricord_model::{DeletionSpec, HumanDuration, RecordedDeletion, Tenant, TraceId};
 use tricord_proxy_engine::erasure::{MAX_FOUND_TRACES, TraceSelection};
