@@ -14,15 +14,19 @@ pub(crate) struct ManifestSummary {
     pub(crate) is_complete: bool,
     /// The node that each shard was copied from.
     pub(crate) source_nodes: HashMap<u32, u64>,
-    /// The sequence number of each shard's last entry.
-    last_seqs: HashMap<u32, u64>,
+    /// The sequence number and epoch of each shard's last entry.
+    last_entries: HashMap<u32, (u64, u64)>,
     pub(crate) files: Vec<Arc<PartFile>>,
 }
 
 impl ManifestSummary {
-    /// Returns whether a shard's log extends further in this backup than in `other`.
+    /// Returns whether a shard has entries in this backup that it lacks in `other`. A shorter log has such entries if it
+    /// ends in a later epoch, as after a data directory is rolled back.
     pub(crate) fn is_ahead_of(&self, other: &Self) -> bool {
-        self.last_seqs.iter().any(|(shard, seq)| other.last_seqs.get(shard).is_some_and(|last| seq > last))
+        self.last_entries.iter().any(|(shard, (seq, epoch))| {
+            let other_entry = other.last_entries.get(shard);
+            other_entry.is_some_and(|(other_seq, other_epoch)| seq > other_seq || epoch > other_epoch)
+        })
     }
 }
 
@@ -49,7 +53,7 @@ impl ManifestCache {
         let summary = Arc::new(ManifestSummary {
             is_complete: manifest.missing.is_empty() && manifest.missing_cold_files() == 0,
             source_nodes: manifest.copies.iter().map(|copy| (copy.shard, copy.node)).collect(),
-            last_seqs: manifest.copies.iter().map(|copy| (copy.shard, copy.seq)).collect(),
+            last_entries: manifest.copies.iter().map(|copy| (copy.shard, (copy.seq, copy.epoch))).collect(),
             files: manifest.files().map(|file| self.intern(file)).collect(),
             cluster_id: manifest.cluster_id,
         });

@@ -614,6 +614,13 @@ mod tests {
         add_backup_at(&location, 4, [3, 1]).await;
         let error = find_backup(&location, REPORTER).await.unwrap_err().to_string();
         assert!(error.contains(&name(3)) && error.contains(&name(4)), "{error}");
+
+        // The data directory was rolled back, and has received other writes since.
+        let mut rolled_back = BackupManifest::read(&location, &name(4)).await.unwrap();
+        rolled_back.copies[0].seq = 1;
+        rolled_back.copies[0].epoch += 1;
+        rolled_back.write(&location).await.unwrap();
+        assert!(find_backup(&location, REPORTER).await.is_err());
     }
 
     #[tokio::test]

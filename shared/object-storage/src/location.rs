@@ -344,12 +344,14 @@ fn storage_options(variables: impl Iterator<Item = (OsString, OsString)>) -> Vec
     }
     options.push(("timeout".to_owned(), REQUEST_TIMEOUT.to_owned()));
 
-    // The defaults come first, so that the environment can override them.
-    DEFAULT_OPTIONS
-        .map(|(name, value)| (name.to_owned(), value.to_owned()))
-        .into_iter()
-        .chain(options)
-        .collect()
+    for (name, value) in DEFAULT_OPTIONS {
+        if options.iter().all(|(other, _)| other != name) {
+            options.push((name.to_owned(), value.to_owned()));
+        }
+    }
+    // Some S3-compatible stores reject checksums, and the client has no value that disables them.
+    options.retain(|(name, value)| name != "aws_checksum_algorithm" || value != "none");
+    options
 }
 
 fn object_key(prefix: &Key, name: &str) -> Key {
@@ -553,6 +555,11 @@ mod tests {
         };
         let options = options_for(&[("AWS_ENDPOINT", "http://127.0.0.1:9000"), ("TOKEN", "x")]);
         assert!(options.contains(&("aws_checksum_algorithm".to_owned(), "sha256".to_owned())));
+        assert!(
+            options_for(&[("AWS_CHECKSUM_ALGORITHM", "none")])
+                .iter()
+                .all(|(name, _)| !name.contains("checksum"))
+        );
         assert!(options.contains(&("aws_endpoint".to_owned(), "http://127.0.0.1:9000".to_owned())));
         assert!(
             options.iter().any(|(name, _)| name == "allow_http")
