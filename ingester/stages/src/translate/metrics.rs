@@ -277,7 +277,7 @@ impl MetricTranslator<'_> {
         }
 
         // A gauge and a non-monotonic sum have the same `kind`.
-        let metric_type = ((kind as u64) << 8) | descriptor.suffix_kind as u64;
+        let metric_type = (u64::from(is_delta) << 16) | ((kind as u64) << 8) | descriptor.suffix_kind as u64;
         self.sink.set_origin(hash_texts(self.scope_origin ^ metric_type, [descriptor.name, unit]));
 
         Ok(Some(MetricFamily {

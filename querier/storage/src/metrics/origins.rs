@@ -1,27 +1,51 @@
 //! Detects different OTLP resources, scopes or metrics that write to the same series.
 //!
 //! The ingester sends each data point with its [origin](tricord_model::BatchView::origins). One origin may follow
-//! another, as when a service restarts with a new version, but their time ranges must not overlap. The check runs on
-//! the primary, because only the primary sees the writes of all ingesters. Its state is neither stored nor replicated.
+//! another, as when a service restarts with a new version, but their time ranges must not overlap. A rejected origin
+//! takes the series over after the other one has ended. The check runs on the primary, because only the primary sees the
+//! writes of all ingesters. Its state is neither stored nor replicated.
 
 use smallvec::SmallVec;
 
-/// An origin without data points for this long, in sample time, no longer holds a series. This is the query lookback.
-const ORIGIN_TTL_MS: i64 = 5 * 60_000;
-/// Origins whose points are closer than this overlap, because a sender reads its clock for each metric of an export.
-const MIN_GAP_MS: i64 = 1000;
+/// An origin without data points for this long is forgotten. Like all durations here, this is sample time.
+const ORIGIN_TTL_MS: i64 = 3 * 3_600_000;
+/// The shortest silence after which an origin has ended. Collectors delay points, because they send them in batches.
+const MIN_TIMEOUT_MS: i64 = 60_000;
+/// The assumed export interval of an origin, if no origin of the series has sent two points.
+const DEFAULT_INTERVAL_MS: i64 = 120_000;
+/// The times within one export differ by less than this. A sender reads its clock for each metric.
+const EXPORT_DURATION_MS: i64 = 1000;
 const MAX_ORIGINS_PER_SERIES: usize = 8;
 const SLOTS_PER_PAGE: usize = 64;
 
-/// The times of one origin's data points in a series.
+/// The times of one origin's data points in a series. The accepted ranges of a series never overlap.
 #[derive(Clone, Copy)]
 struct OriginRange {
     origin: u64,
-    first_ms: i64,
+    /// The exclusive start of the range.
+    after_ms: i64,
     /// The newest accepted point, or `i64::MIN` if all were rejected.
     accepted_ms: i64,
     /// The newest point, even if it was rejected.
     seen_ms: i64,
+    /// The time between the two newest points, or 0 if there is only one.
+    interval_ms: i64,
+}
+
+impl OriginRange {
+    /// Returns whether the origin has missed two exports between `last_ms` and `t_ms`.
+    fn has_ended(&self, last_ms: i64, t_ms: i64, default_interval_ms: i64) -> bool {
+        let interval_ms = if self.interval_ms > 0 { self.interval_ms } else { default_interval_ms };
+        t_ms.saturating_sub(last_ms) > MIN_TIMEOUT_MS.max(interval_ms.saturating_mul(5) / 2)
+    }
+
+    #[inline]
+    fn observe(&mut self, t_ms: i64) {
+        if t_ms > self.seen_ms {
+            self.interval_ms = t_ms.saturating_sub(self.seen_ms);
+            self.seen_ms = t_ms;
+        }
+    }
 }
 
 type OriginRanges = SmallVec<[OriginRange; 1]>;
@@ -49,6 +73,16 @@ impl SeriesOrigins {
         }
 
         let ranges = &mut page[slot as usize % SLOTS_PER_PAGE];
+        // Almost always, the only origin of a series sends its next point.
+        if let [own] = ranges.as_mut_slice()
+            && own.origin == origin
+            && t_ms > own.accepted_ms
+        {
+            own.observe(t_ms);
+            own.accepted_ms = t_ms;
+            return true;
+        }
+
         self.bytes -= heap_bytes(ranges);
         let is_admitted = admit_point(ranges, origin, t_ms, start_ms);
         self.bytes += heap_bytes(ranges);
@@ -69,55 +103,88 @@ impl SeriesOrigins {
     }
 }
 
-#[inline]
 fn heap_bytes(ranges: &OriginRanges) -> usize {
     if ranges.spilled() { ranges.capacity() * size_of::<OriginRange>() } else { 0 }
 }
 
-#[inline]
 fn admit_point(ranges: &mut OriginRanges, origin: u64, t_ms: i64, start_ms: i64) -> bool {
     let expired_ms = t_ms.saturating_sub(ORIGIN_TTL_MS);
-    // An origin that has restarted, as after a rollback, did not write in the meantime.
-    let is_obsolete = |range: &OriginRange| {
-        let has_restarted =
-            range.origin == origin && start_ms != 0 && range.seen_ms < start_ms && start_ms < t_ms;
-        has_restarted || range.seen_ms < expired_ms
-    };
-    if ranges.iter().any(is_obsolete) {
-        ranges.retain(|range| !is_obsolete(range));
+    if ranges.iter().any(|range| range.seen_ms < expired_ms) {
+        ranges.retain(|range| range.seen_ms >= expired_ms);
         ranges.shrink_to_fit();
     }
 
-    let index = if let Some(index) = ranges.iter().position(|range| range.origin == origin) {
-        index
-    } else {
-        if ranges.len() == MAX_ORIGINS_PER_SERIES {
-            // Many origins either collide or follow each other. The oldest would be the first to recur, so they stay.
-            if ranges.iter().any(|range| range.seen_ms > range.accepted_ms) {
-                return false;
-            }
-            ranges.pop();
-        }
-        ranges.push(OriginRange { origin, first_ms: t_ms, accepted_ms: i64::MIN, seen_ms: t_ms });
-        ranges.len() - 1
+    let start_ms = Some(start_ms).filter(|start_ms| *start_ms != 0 && *start_ms < t_ms);
+    // A start time shows that a sender which restarts quickly does not overlap its predecessor.
+    let point_after_ms = t_ms.saturating_sub(EXPORT_DURATION_MS).max(start_ms.unwrap_or(i64::MIN));
+    let new = OriginRange {
+        origin,
+        after_ms: point_after_ms,
+        accepted_ms: i64::MIN,
+        seen_ms: t_ms,
+        interval_ms: 0,
     };
 
-    let first_ms = ranges[index].first_ms.min(t_ms);
-    let last_ms = ranges[index].accepted_ms.max(t_ms);
-    let collides = ranges.iter().any(|other| {
-        other.origin != origin
-            && other.accepted_ms >= expired_ms
-            && other.first_ms < last_ms + MIN_GAP_MS
-            && first_ms < other.accepted_ms + MIN_GAP_MS
-    });
-
-    let own = &mut ranges[index];
-    own.seen_ms = own.seen_ms.max(t_ms);
-    if !collides {
-        own.first_ms = first_ms;
-        own.accepted_ms = last_ms;
+    let known_index = ranges.iter().position(|range| range.origin == origin);
+    let mut own = known_index.map_or(new, |index| ranges[index]);
+    // An origin that returns, as after a rollback, did not write in the meantime.
+    let has_restarted = match start_ms {
+        Some(start_ms) => start_ms > own.seen_ms.saturating_add(EXPORT_DURATION_MS),
+        None => longest_interval(ranges).is_some_and(|longest| own.has_ended(own.seen_ms, t_ms, longest)),
+    };
+    if has_restarted && ranges.iter().any(|other| other.seen_ms > own.seen_ms) {
+        own.after_ms = point_after_ms;
+        own.accepted_ms = i64::MIN;
     }
-    !collides
+    own.observe(t_ms);
+
+    let index = if let Some(index) = known_index {
+        index
+    } else if make_room(ranges, t_ms) {
+        ranges.push(own);
+        ranges.len() - 1
+    } else {
+        return false;
+    };
+    ranges[index] = own;
+
+    let default_interval_ms = longest_interval(ranges).unwrap_or(DEFAULT_INTERVAL_MS);
+    let mut after_ms = own.after_ms.min(point_after_ms);
+    let last_ms = own.accepted_ms.max(t_ms);
+    let mut takes_over = false;
+    for other in ranges.iter().filter(|other| other.origin != origin) {
+        if other.after_ms < last_ms && after_ms < other.accepted_ms {
+            if !other.has_ended(other.accepted_ms, t_ms, default_interval_ms) {
+                return false;
+            }
+            takes_over = true;
+        }
+    }
+    if takes_over {
+        after_ms = point_after_ms;
+    }
+
+    ranges[index] = OriginRange { after_ms, accepted_ms: last_ms, ..own };
+    true
+}
+
+fn longest_interval(ranges: &OriginRanges) -> Option<i64> {
+    ranges.iter().map(|range| range.interval_ms).filter(|interval_ms| *interval_ms > 0).max()
+}
+
+/// Removes a range if the series has the maximum number. Returns `false` if all are needed to detect a collision.
+fn make_room(ranges: &mut OriginRanges, t_ms: i64) -> bool {
+    if ranges.len() < MAX_ORIGINS_PER_SERIES {
+        return true;
+    }
+
+    let ended = ranges.iter().position(|range| range.has_ended(range.seen_ms, t_ms, DEFAULT_INTERVAL_MS));
+    if ended.is_none() && ranges.iter().any(|range| range.seen_ms > range.accepted_ms) {
+        return false;
+    }
+    // Many origins either collide or follow each other. The oldest would be the first to recur, so they stay.
+    ranges.remove(ended.unwrap_or(MAX_ORIGINS_PER_SERIES - 1));
+    true
 }
 
 #[cfg(test)]
@@ -128,7 +195,7 @@ mod tests {
     #[track_caller]
     fn check(points: &str) {
         let mut origins = SeriesOrigins::default();
-        let to_ms = |seconds: &str| (seconds.parse::<f64>().unwrap() * 1000.0) as i64;
+        let to_ms = |seconds: &str| (seconds.parse::<f64>().unwrap() * 1000.0).round() as i64;
 
         for point in points.split(' ') {
             let times = point[1..].trim_end_matches('!');
@@ -143,6 +210,8 @@ mod tests {
         check("a0 a15 b30 b45 a15 c60");
         check("b30 b45 a0 a15 b60");
         check("a10@1 b30@20 a50@40 a60@40");
+        check("a10@1 b10.5@10.25 b25@10.25");
+        check("a0 a15 b30 b45 b60 b75 a90 a105");
         check("a1 b2 c3 d4 e5 f6 g7 h8 i9 j10 k11 k12");
     }
 
@@ -151,12 +220,15 @@ mod tests {
         check("a0 b0! b15! a15 a30 b30!");
         check("a1 b1.002! c0.998!");
         check("a0 a15 b7! b22! a30");
-        check("a0 b7 a15! b22 a200! b207 a400! b407");
+        check("a0 b7 a15! b22 a30! b37");
+        check("a0 b7 a600! b607 a1200! b1207");
+        check("a10@1 b17@2 b32@2 b47@2 a100@1!");
         check("a1 b2 c3 d4 e5 f6 g7 h8 i9 j10 a11! h18! i19! j20");
     }
 
     #[test]
     fn rejected_origin_takes_over_an_abandoned_series() {
-        check("a0 b0! b200! b301 a301! b316");
+        check("a0 a15 b15! b30! b75! b90 a90! b105");
+        check("a0 a60 b60! b120! b180! b240");
     }
 }
