@@ -24,6 +24,9 @@ const WORKLOADS: usize = 30;
 const FLAGS: [&str; 3] = ["--retention=0", "--own-telemetry=false", "--proxy-enable-admin-api=true"];
 /// With this limit, the series of one metric do not fit in one slice.
 const LOW_MEMORY_FLAG: &str = "--memory-limit=256MiB";
+const NO_STATS: (&str, &str) = ("stats", "");
+/// The web UI limits the number of series in every chart.
+const LIMIT: (&str, &str) = ("limit", "2");
 
 /// Queries whose errors or annotations a careless pushdown would lose.
 const FIXED_QUERIES: [&str; 16] = [
@@ -161,10 +164,10 @@ fn random_query(rng: &mut StdRng) -> String {
 }
 
 /// Sends a query over all days, and returns the response without its statistics.
-async fn request(client: &TestClient, path: &str, query: &str, stats: &str) -> Result<Value> {
+async fn request(client: &TestClient, path: &str, query: &str, option: (&str, &str)) -> Result<Value> {
     let start = START_S.to_string();
     let end = (START_S + SCRAPES * SCRAPE_INTERVAL_S).to_string();
-    let parameters = [("query", query), ("start", &start), ("end", &end), ("step", "240"), ("stats", stats)];
+    let parameters = [("query", query), ("start", &start), ("end", &end), ("step", "240"), option];
 
     let mut response: Value = serde_json::from_str(&client.post_form(path, &parameters).await?.text())?;
     if let Some(data) = response.get_mut("data").and_then(Value::as_object_mut) {
@@ -175,7 +178,7 @@ async fn request(client: &TestClient, path: &str, query: &str, stats: &str) -> R
 
 /// Returns the optimizations that `explain` reports for a query.
 async fn explain_choices(client: &TestClient, query: &str) -> Result<BTreeSet<String>> {
-    let data = &request(client, "/api/v1/explain", query, "").await?["data"];
+    let data = &request(client, "/api/v1/explain", query, NO_STATS).await?["data"];
     let strategies = data["parts"].as_array().into_iter().flatten().filter_map(|part| part["join"].as_str());
     let slices = (data["slices"].as_u64() > Some(1)).then_some("slices");
     Ok(strategies.chain(slices).map(str::to_owned).collect())
@@ -209,7 +212,10 @@ async fn slices_and_join_pushdown_change_no_response() -> Result<()> {
             ensure!(choices(query).await?.contains("slices"), "{name}: {query}");
         }
 
-        let tree = &request(client, "/api/v1/explain", FIXED_QUERIES[0], "").await?["data"]["tree"];
+        let limited = request(client, "/api/v1/explain", FIXED_QUERIES[12], LIMIT).await?;
+        ensure!(limited["data"]["slices"].as_u64() > Some(1), "{name}: {limited}");
+
+        let tree = &request(client, "/api/v1/explain", FIXED_QUERIES[0], NO_STATS).await?["data"]["tree"];
         let join = &tree["steps"][0];
         ensure!(tree["part"] == 0 && join["at"] == "data_nodes", "{name}: {tree}");
         ensure!(join["steps"][1]["does"] == "send operand", "{name}: {tree}");
@@ -219,11 +225,11 @@ async fn slices_and_join_pushdown_change_no_response() -> Result<()> {
     let random_queries = (0..RANDOM_QUERIES).map(|_| random_query(rng));
     let mut outcomes = BTreeSet::new();
     for query in FIXED_QUERIES.map(String::from).into_iter().chain(random_queries) {
-        let expected = request(&systems[0].1, "/api/v1/query_range", &query, "all").await?;
+        let expected = request(&systems[0].1, "/api/v1/query_range", &query, ("stats", "all")).await?;
         outcomes.extend(["error", "infos", "data"].into_iter().filter(|key| !expected[key].is_null()));
 
         for (name, client) in &systems {
-            let actual = request(client, "/api/v1/query_range", &query, "").await?;
+            let actual = request(client, "/api/v1/query_range", &query, NO_STATS).await?;
             ensure!(
                 actual == expected,
                 "{name}: {query}\n{:.600}\n{:.600}",

@@ -242,7 +242,6 @@ async fn evaluate_slice(
     if grid != query.request.grid {
         output.plan = plan_query(query.request, grid, &query.options)?;
     }
-    output.plan.push_down_limit(query.series_limit, &query.options);
     output.plan.subplans.iter_mut().for_each(|subplan| subplan.fragment.max_slice_bytes = max_slice_bytes);
 
     let Some(slice) = subplans::fetch_slice(query, grid, output).await? else { return Ok(None) };

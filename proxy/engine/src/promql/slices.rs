@@ -46,7 +46,11 @@ pub(super) async fn evaluate_in_slices(
 ) -> Result<(), Error> {
     let (request, options) = (query.request, &*query.options);
     let grid = request.grid;
-    let allows_slices = request.limit == 0 && !request.count_steps && !options.delayed_name_removal;
+
+    // If the data nodes apply the series limit, their results are small without slices.
+    output.plan.push_down_limit(query.series_limit, options);
+    let is_limited = output.plan.subplans.iter().any(|subplan| subplan.fragment.series_limit > 0);
+    let allows_slices = !is_limited && !request.count_steps && !options.delayed_name_removal;
     let precomputations = match allows_slices && query.precomputed.is_empty() {
         true => find_precomputations(&request.expr, grid, 2 * MIN_SLICE_MS, options),
         false => Vec::new(),
@@ -156,8 +160,8 @@ async fn evaluate_subexpression(
 
     let mut request = request.clone();
     request.context.allows_sparse_result |= is_subquery;
-    let inner =
-        PreparedQuery { request: &request, options: Arc::clone(&query.options), precomputed, ..*query };
+    let options = Arc::clone(&query.options);
+    let inner = PreparedQuery { request: &request, options, series_limit: 0, precomputed, ..*query };
     evaluate_in_slices(&inner, output).await?;
 
     if is_subquery && let QueryValue::Vector(columns) = &mut output.value {
