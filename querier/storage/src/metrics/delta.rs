@@ -84,16 +84,16 @@ pub(crate) fn add_increment(state: &mut Option<DeltaState>, increment: &Sample) 
     }
 
     let age_ms = t_ms.saturating_sub(previous.start_ms);
-    match sum_values(&previous.total, value).map(|sum| resolution::limit_buckets(sum, value)) {
+    match sum_values(&previous.total, value) {
         Some(sum) if is_late || !resolution::should_restart(&sum, &increment.value, age_ms) => {
-            previous.total = sum
+            previous.total = resolution::limit_buckets(sum, value);
         }
         None if is_late => {
             return DeltaOutcome::Rejected(
                 "increment is late and its value type differs from the running total",
             );
         }
-        // A finer bucket layout or a change of value type starts a new total.
+        // A finer layout, too many buckets or a change of value type starts a new total.
         _ => (previous.start_ms, previous.total) = (previous.end_ms.max(*start_ms), value.clone()),
     }
 

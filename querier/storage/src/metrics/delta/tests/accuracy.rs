@@ -9,16 +9,16 @@ use tricord_model::{CUSTOM_BUCKETS_SCHEMA, Labels, SeriesPoints};
 use tricord_promql::eval::{EvalOptions, NoRemoteParts, evaluate};
 use tricord_promql::parser::{ParserOptions, parse};
 use tricord_promql::storage::{SelectRequest, Storage, StorageError, set_reset_hints};
-use tricord_promql::value::{EvalGrid, QueryValue};
+use tricord_promql::value::{EvalGrid, QueryValue, SeriesColumn};
 use tricord_series::histogram::build_spans;
 
 use super::*;
 
-const PERIODS: usize = 80;
+const PERIODS: usize = 90;
 /// The number of periods that a query covers.
 const RANGE_PERIODS: usize = 5;
-/// A period may affect the resolution of queries for this many periods with nonzero values.
-const RECOVERY_PERIODS: usize = 15;
+/// A period may affect the resolution of a total for this many periods with nonzero values.
+const RECOVERY_PERIODS: usize = 8;
 
 /// The observations of one minute, and the sender's bounds unless its histogram is exponential.
 struct Period {
@@ -38,7 +38,7 @@ fn generate_ledger(rng: &mut StdRng, has_bounds: bool) -> Vec<Period> {
         let count = [0, 1, 100, 100][rng.random_range(0..4usize)];
         let (center, octaves): (f64, f64) =
             [(0.0, 1.0), (135.0, 0.1), (135.0, 2.0), (20.0, 15.0)][rng.random_range(0..4usize)];
-        for _ in 0..[1, 3, 25][rng.random_range(0..3usize)] {
+        for _ in 0..[1, 3, 30][rng.random_range(0..3usize)] {
             let values = (0..count).map(|_| center * rng.random_range(-octaves..octaves).exp2()).collect();
             ledger.push(Period { values, bounds: has_bounds.then(|| bounds.clone()) });
         }
@@ -110,15 +110,18 @@ impl Storage for Totals {
     }
 }
 
+fn to_increment(period: usize, histogram: FloatHistogram) -> Sample {
+    let value = SampleValue::Histogram(Arc::new(histogram));
+    Sample { t_ms: end_ms(period), start_ms: end_ms(period) - MINUTE_MS, value }
+}
+
 impl Totals {
-    fn from_ledger(ledger: &[Period]) -> Self {
+    fn from_increments(increments: impl Iterator<Item = FloatHistogram>) -> Self {
         let mut state = None;
-        let totals = ledger.iter().enumerate().map(|(index, period)| {
-            let value = SampleValue::Histogram(Arc::new(to_histogram(period)));
-            let increment = Sample { t_ms: end_ms(index), start_ms: end_ms(index) - MINUTE_MS, value };
-            match add_increment(&mut state, &increment) {
+        let totals = increments.enumerate().map(|(period, histogram)| {
+            match add_increment(&mut state, &to_increment(period, histogram)) {
                 DeltaOutcome::Total(total) => total,
-                outcome => panic!("period {index}: {outcome:?}"),
+                outcome => panic!("period {period}: {outcome:?}"),
             }
         });
 
@@ -127,71 +130,120 @@ impl Totals {
         Self(points)
     }
 
-    /// Evaluates a function of the increase at the end of each period. `call` omits the last argument.
-    fn query(&self, call: &str) -> Vec<f64> {
-        let query = format!("{call}increase(wait[{RANGE_PERIODS}m1ms]))");
-        let expr = parse(&query, &ParserOptions::default()).unwrap();
+    fn from_ledger(ledger: &[Period]) -> Self {
+        Self::from_increments(ledger.iter().map(to_histogram))
+    }
+
+    /// Returns the totals of a roll-up rule that has this series as its input.
+    fn roll_up(&self) -> Self {
+        let increases = self.evaluate("sum(increase(wait[1m] anchored))").histograms;
+        assert_eq!(increases.len(), self.0.len());
+
+        Self::from_increments(increases.into_iter().map(|(_, increase)| FloatHistogram {
+            counter_reset_hint: CounterResetHint::Unknown,
+            ..Arc::unwrap_or_clone(increase)
+        }))
+    }
+
+    /// Evaluates a query at the end of each period.
+    fn evaluate(&self, query: &str) -> SeriesColumn {
+        let expr = parse(query, &ParserOptions::default()).unwrap();
         let grid = EvalGrid { start_ms: end_ms(0), end_ms: end_ms(self.0.len() - 1), step_ms: MINUTE_MS };
 
         let result = evaluate(&expr, grid, self, &NoRemoteParts, &EvalOptions::new(grid)).unwrap();
-        let QueryValue::Vector(columns) = result.value else { panic!("{query} returned no vector") };
-        columns[0].floats.clone()
+        let QueryValue::Vector(mut columns) = result.value else { panic!("{query} returned no vector") };
+        columns.remove(0)
+    }
+
+    /// Evaluates a function of the increase. `call` omits the last argument.
+    fn query(&self, call: &str) -> Vec<f64> {
+        self.evaluate(&format!("{call}increase(wait[{RANGE_PERIODS}m1ms]))")).floats
+    }
+
+    /// Returns the schema and count of the last total.
+    fn last(&self) -> (i32, f64) {
+        let (_, total) = self.0.histograms.last().unwrap();
+        (total.schema, total.count)
     }
 }
 
-#[test]
-fn counts_and_quantiles_match_the_observations() {
-    for seed in 0..30 {
-        let ledger = generate_ledger(&mut StdRng::seed_from_u64(seed), seed % 3 == 0);
-        let totals = Totals::from_ledger(&ledger);
-        let counts = totals.query("histogram_count(");
-        let quantiles = [50usize, 99]
-            .map(|percent| (percent, totals.query(&format!("histogram_quantile({percent} / 100, "))));
+/// Checks that counts are exact, and that quantiles are as precise as the periods of their range and the
+/// `recovery_periods` before it allow.
+fn check(name: &str, totals: &Totals, ledger: &[Period], recovery_periods: usize) {
+    let counts = totals.query("histogram_count(");
+    let quantiles = [50usize, 99]
+        .map(|percent| (percent, totals.query(&format!("histogram_quantile({percent} / 100, "))));
 
-        for last in RANGE_PERIODS..ledger.len() {
-            let values = sorted_values(&ledger[last + 1 - RANGE_PERIODS..=last]);
-            let count = counts[last];
-            assert!((count - values.len() as f64).abs() < 0.01, "seed {seed}, period {last}: count {count}");
-            if values.is_empty() {
-                continue;
-            }
+    for (last, count) in counts.into_iter().enumerate().skip(RANGE_PERIODS) {
+        let values = sorted_values(&ledger[last + 1 - RANGE_PERIODS..=last]);
+        assert!((count - values.len() as f64).abs() < 0.01, "{name}, period {last}: count {count}");
+        if values.is_empty() {
+            continue;
+        }
 
-            let is_active = |index: &usize| ledger[*index].values.iter().any(|value| *value > 0.0);
-            let first = (0..=last).rev().filter(is_active).nth(RECOVERY_PERIODS).unwrap_or(0);
-            let recent = &ledger[first..=last];
-            for (percent, estimates) in &quantiles {
-                let rank = values.len() * percent / 100;
-                let (low, high) = widen(values[rank.saturating_sub(1)], values[rank], recent);
-                let estimate = estimates[last];
-                assert!(
-                    (low - 1e-6..=high + 1e-6).contains(&estimate),
-                    "seed {seed}, period {last}: p{percent} is {estimate}, not from {low} to {high}"
-                );
-            }
+        let is_active = |index: &usize| ledger[*index].values.iter().any(|value| *value > 0.0);
+        let first = (0..=last).rev().filter(is_active).nth(RANGE_PERIODS + recovery_periods).unwrap_or(0);
+        for (percent, estimates) in &quantiles {
+            let rank = values.len() * percent / 100;
+            let (low, high) = widen(values[rank.saturating_sub(1)], values[rank], &ledger[first..=last]);
+            let estimate = estimates[last];
+            assert!(
+                (low - 1e-6..=high + 1e-6).contains(&estimate),
+                "{name}, period {last}: p{percent} is {estimate}, not from {low} to {high}"
+            );
         }
     }
 }
 
 #[test]
-fn periods_of_zeros_keep_the_total_and_its_resolution() {
-    let period = |values: [f64; 2]| Period { values: values.to_vec(), bounds: None };
-    let ledger = Vec::from_iter([[0.0, 0.0], [1.0, 100.0]].repeat(5).into_iter().map(period));
-    let Totals(points) = Totals::from_ledger(&ledger);
+fn counts_and_quantiles_match_the_observations() {
+    for seed in 0..24 {
+        let ledger = generate_ledger(&mut StdRng::seed_from_u64(seed), seed % 3 == 0);
+        let totals = Totals::from_ledger(&ledger);
 
-    let (_, total) = points.histograms.last().unwrap();
-    assert_eq!((total.schema, total.count), (4, 20.0));
+        check(&format!("seed {seed}"), &totals, &ledger, RECOVERY_PERIODS);
+        check(&format!("roll-up of seed {seed}"), &totals.roll_up(), &ledger, 2 * RECOVERY_PERIODS);
+    }
 }
 
 #[test]
-fn total_of_scattered_values_has_a_bounded_size() {
-    // Each period fills 60 new buckets, so a total overflows both before and after it is old enough to restart.
+fn periods_of_zeros_restart_only_a_coarse_total() {
+    let last_total = |values: &[[f64; 2]]| {
+        let periods = values.iter().map(|values| Period { values: values.to_vec(), bounds: None });
+        Totals::from_ledger(&Vec::from_iter(periods)).last()
+    };
+    let zeros = [0.0, 0.0];
+
+    assert_eq!(last_total(&[zeros, [1.0, 100.0]].repeat(5)), (4, 20.0));
+    assert_eq!(last_total(&[[1.0, 1e9], zeros, zeros, zeros, zeros]), (8, 2.0));
+}
+
+/// Returns 30 periods, each of which fills 60 new buckets of schema 8.
+fn scattered_periods() -> Vec<Period> {
     let period = |index: i32| Period {
         values: (0..60).map(|n| ((f64::from(index * 60 + n) + 0.5) / 256.0).exp2()).collect(),
         bounds: None,
     };
-    let totals = Totals::from_ledger(&Vec::from_iter((0..30).map(period)));
+    (0..30).map(period).collect()
+}
 
+#[test]
+fn full_total_restarts_and_keeps_its_resolution() {
+    let totals = Totals::from_ledger(&scattered_periods());
+
+    assert!(totals.0.histograms.iter().all(|(_, total)| total.schema == 8));
     assert!(totals.0.histograms.iter().all(|(_, total)| total.positive_buckets.len() <= 160));
     let counts = totals.query("histogram_count(");
     assert!(counts[RANGE_PERIODS..].iter().all(|count| (count - 300.0).abs() < 0.01), "{counts:?}");
+}
+
+#[test]
+fn late_increments_lower_the_resolution_of_a_full_total() {
+    let mut state = None;
+    for (index, period) in scattered_periods().iter().enumerate().rev() {
+        add_increment(&mut state, &to_increment(index, to_histogram(period)));
+    }
+
+    let SampleValue::Histogram(total) = state.unwrap().total else { panic!("the total is a float") };
+    assert_eq!((total.schema, total.positive_buckets.len(), total.count), (4, 113, 1800.0));
 }
