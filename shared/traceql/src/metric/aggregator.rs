@@ -254,8 +254,7 @@ impl SpanAggregator {
         span: usize,
     ) -> Vec<Value<'static>> {
         let group = |(expr, missing_value): &(SpanFilter, Value<'static>)| {
-            let values = expr.evaluate(spans, tree, span);
-            let value = if values.is_list { None } else { values.items.into_iter().next() };
+            let value = expr.evaluate(spans, tree, span).into_group_value();
             value.map_or_else(|| missing_value.clone(), Value::into_owned)
         };
         self.group_by.iter().map(group).collect()
