@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use axum::extract::{Query, Request};
 use axum::response::{IntoResponse, Response};
-use http::header::{CONTENT_TYPE, USER_AGENT};
+use http::header::{CONTENT_ENCODING, CONTENT_TYPE, USER_AGENT};
 use http::{HeaderMap, HeaderValue, Method, StatusCode};
 use parking_lot::Mutex;
 use percent_encoding::percent_decode_str;
@@ -18,7 +18,8 @@ use tricord_api::routes;
 use tricord_auth::RouteAccess;
 
 use super::not_found::not_found;
-use super::{RequestMetricsGuard, error_response, header_value, json_logs};
+use super::otlp::parse_content_encoding;
+use super::{RequestMetricsGuard, body, error_response, header_value, json_logs};
 use crate::decode::logs::bulk::{self, FieldMapping, ItemResults};
 use crate::decode::logs::{RecordCollector, json_documents};
 use crate::error::Error;
@@ -78,7 +79,7 @@ pub(super) async fn serve(ingester: Arc<Ingester>, request: Request) -> Response
     let target = WriteTarget::parse(request.method(), &path);
     let mut response = match target {
         Some(target) => handle_write(&ingester, target, request).await,
-        None => stub_response(&path, &request),
+        None => handle_setup(&ingester, &path, request).await,
     };
     response.headers_mut().insert("x-elastic-product", HeaderValue::from_static("Elasticsearch"));
     response
@@ -91,7 +92,45 @@ fn relative_path(path: &str) -> &str {
     rest.unwrap_or(path).trim_matches('/')
 }
 
-/// Responds to any request other than a write.
+/// Responds to any request other than a write, and refuses a template or index that selects a pipeline.
+async fn handle_setup(ingester: &Ingester, path: &str, request: Request) -> Response {
+    let response = stub_response(path, &request);
+    if !response.status().is_success() || !matches!(*request.method(), Method::POST | Method::PUT) {
+        return response;
+    }
+
+    match check_index_settings(ingester, request).await {
+        Ok(()) => response,
+        Err(error) => failure_response(&error),
+    }
+}
+
+/// Fails if the body has the setting `index.default_pipeline` or `index.final_pipeline`.
+async fn check_index_settings(ingester: &Ingester, request: Request) -> Result<(), Error> {
+    let compression = parse_content_encoding(header_value(request.headers(), &CONTENT_ENCODING))?;
+    let limit = ingester.config().max_body_bytes.as_usize();
+    let (received, mut reservation) = body::receive(ingester, request.into_body()).await?;
+
+    let check = move || -> Result<(), Error> {
+        let json = body::decompress(compression, received, limit, &mut reservation)?;
+        if selects_pipeline(&String::from_utf8_lossy(&json)) {
+            return Err(Error::Invalid(bulk::PIPELINE_REJECTION.to_owned()));
+        }
+        Ok(())
+    };
+    tricord_runtime::blocking(check).await
+}
+
+/// Searches the text, because a setting's name can be dotted or nested, at a depth that depends on the API.
+fn selects_pipeline(json: &str) -> bool {
+    let mut after_keys =
+        ["default_pipeline\"", "final_pipeline\""].into_iter().flat_map(|key| json.split(key).skip(1));
+    after_keys.any(|rest| {
+        let value = rest.trim_start().strip_prefix(':').and_then(|rest| rest.trim_start().strip_prefix('"'));
+        value.and_then(|value| value.split('"').next()).is_some_and(bulk::is_pipeline)
+    })
+}
+
 fn stub_response(path: &str, request: &Request) -> Response {
     let setup_apis =
         ["_index_template", "_template", "_component_template", "_ilm", "_data_stream", "_alias"];
@@ -165,10 +204,11 @@ async fn handle_write(ingester: &Ingester, target: WriteTarget<'_>, request: Req
         WriteTarget::Document { index, id } => write_document(&metrics_guard, index, id, request).await,
     };
 
-    let response = result.unwrap_or_else(|error| {
-        error_response(&error, elasticsearch_error(error.http_status(), &error.to_string()))
-    });
-    metrics_guard.record_response(response)
+    metrics_guard.record_response(result.unwrap_or_else(|error| failure_response(&error)))
+}
+
+fn failure_response(error: &Error) -> Response {
+    error_response(error, elasticsearch_error(error.http_status(), &error.to_string()))
 }
 
 fn has_pipeline(uri: &http::Uri) -> bool {
