@@ -144,6 +144,8 @@ pub(crate) fn ensure_service_name(labels: &mut LabelPairs<'_>) {
 pub struct LogStream<'a> {
     labels: LabelPairs<'a>,
     level: Option<&'a str>,
+    /// Whether a label is a level key. If `level` is `None`, its value is an unknown number.
+    has_level_label: bool,
 }
 
 impl<'a> LogStream<'a> {
@@ -165,7 +167,7 @@ impl<'a> LogStream<'a> {
         labels.retain(|(_, value)| !value.is_empty());
         ensure_service_name(&mut labels);
         let level = level::level_from_fields(&labels);
-        Ok(Self { labels, level })
+        Ok(Self { has_level_label: level::has_level_key(&labels), labels, level })
     }
 
     /// Replaces an unknown service with the value of the first of `names` that is a label.
@@ -256,7 +258,8 @@ impl<'s> RecordCollector<'s> {
         sort_fields(&mut pairs, &mut duplicate_names);
 
         if let Err(index) = pairs.binary_search_by(|(name, _)| (*name).cmp(LEVEL_FIELD)) {
-            let level = stream.level.unwrap_or_else(|| level::detect_level(&pairs, line));
+            let level =
+                stream.level.unwrap_or_else(|| level::detect_level(&pairs, line, stream.has_level_label));
             pairs.insert(index, (LEVEL_FIELD, level));
         }
 
@@ -276,7 +279,7 @@ impl<'s> RecordCollector<'s> {
         line: &str,
         index: Option<(&str, &str)>,
     ) -> Result<bool, Error> {
-        let level = stream.level.unwrap_or_else(|| level::detect_level(&[], line));
+        let level = stream.level.unwrap_or_else(|| level::detect_level(&[], line, stream.has_level_label));
         let metadata = [index.unwrap_or_default(), (LEVEL_FIELD, level)];
         let row = LogRow { time_ns, line, metadata: &metadata[usize::from(index.is_none())..] };
         self.charge_record(stream, &row)?;

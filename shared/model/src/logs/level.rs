@@ -12,8 +12,6 @@ pub const SYSLOG_SEVERITIES: [&str; 8] =
     ["emerg", "alert", "crit", "err", "warning", "notice", "info", "debug"];
 /// Length of the longest level name or level key.
 pub const MAX_NAME_BYTES: usize = 16;
-/// Fields that hold an exception's traceback.
-pub const TRACEBACK_KEYS: [&str; 3] = ["exception_stacktrace", "error_stack_trace", "stack_trace"];
 
 /// The level keys of particular senders. Unlike [`LEVEL_NAMES`], they do not affect the stored format.
 const SENDER_KEYS: [&str; 10] = [
@@ -31,13 +29,15 @@ const SENDER_KEYS: [&str; 10] = [
 ];
 
 /// Text that determines the level wherever it starts a word.
-const TAGS: [(&str, &str); 6] = [
+const TAGS: [(&str, &str); 8] = [
     ("Traceback (most recent call last)", "error"),
     ("Exception in thread ", "error"),
     ("Unhandled exception. ", "error"),
-    ("LOG:  ", "info"),       // PostgreSQL
-    ("Note] ", "info"),       // MySQL and MariaDB
-    ("System] [MY-", "info"), // MySQL
+    ("LOG:  ", "info"),        // PostgreSQL
+    ("Note] ", "info"),        // MySQL and MariaDB
+    ("System] [MY-", "info"),  // MySQL
+    ("Information> ", "info"), // ClickHouse
+    ("Notice:  ", "info"),     // PHP
 ];
 
 /// The places in which a name denotes a level, from the narrowest to the widest.
@@ -60,6 +60,21 @@ pub fn key_rank(name: &str) -> Option<usize> {
         return None;
     }
     LEVEL_NAMES.iter().chain(&SENDER_KEYS).position(|key| key.eq_ignore_ascii_case(name))
+}
+
+/// Returns whether a field holds an exception's traceback, in a line or as a field name.
+#[inline]
+#[must_use]
+pub fn is_traceback_key(name: &str) -> bool {
+    // OpenTelemetry, Elastic Common Schema, and Logstash's encoder for Logback.
+    matches!(
+        name,
+        "exception.stacktrace"
+            | "exception_stacktrace"
+            | "error.stack_trace"
+            | "error_stack_trace"
+            | "stack_trace"
+    )
 }
 
 /// Returns the level that `name` denotes in `place`, ignoring case.
@@ -118,6 +133,7 @@ pub fn is_code_key(name: &str) -> bool {
 #[must_use]
 pub fn from_code(fields: &[(&str, &str)]) -> Option<&'static str> {
     let has = |key: &str| fields.iter().any(|(name, _)| name.eq_ignore_ascii_case(key));
+    let has_unix_time = || fields.iter().any(|(name, value)| *name == "time" && value.parse::<u64>().is_ok());
 
     // In sorted fields, the application's level follows journald's `PRIORITY`.
     fields.iter().rev().find_map(|&(name, value)| {
@@ -149,7 +165,7 @@ pub fn from_code(fields: &[(&str, &str)]) -> Option<&'static str> {
                 ["info", "critical", "error", "warn", "info", "debug"].get(number()?).copied()
             }
             // pino and Bunyan
-            "level" if (has("pid") && has("hostname")) || (has("time") && has("msg")) => {
+            "level" if (has("pid") && has("hostname")) || (has_unix_time() && has("msg")) => {
                 on_scale(10, &common_levels)
             }
             // MongoDB

@@ -5,7 +5,7 @@
 //! level's name takes precedence over its number. If a key's value is neither, no later word replaces it.
 
 use tricord_model::logs::LEVEL_NAMES;
-use tricord_model::logs::level::{self, MAX_NAME_BYTES, NameScope, TRACEBACK_KEYS};
+use tricord_model::logs::level::{self, MAX_NAME_BYTES, NameScope};
 
 use super::super::json::{JsonReader, JsonToken};
 
@@ -60,8 +60,18 @@ pub(crate) fn level_from_fields<'a>(pairs: &[(&'a str, &'a str)]) -> Option<&'a 
     known.or_else(|| read_level_keys(pairs, |value| value.parse::<i64>().is_err().then_some(value)))
 }
 
-/// Detects the level of a record whose stream labels do not specify one.
-pub(super) fn detect_level<'a>(metadata: &[(&'a str, &'a str)], line: &str) -> &'a str {
+/// Returns whether labels or metadata have a level key, whatever its value.
+pub(super) fn has_level_key(pairs: &[(&str, &str)]) -> bool {
+    pairs.iter().any(|(name, _)| level::key_rank(name).is_some())
+}
+
+/// Detects the level of a record whose stream labels do not specify one. `has_level_label` is set if they have
+/// a level key with an unknown number.
+pub(super) fn detect_level<'a>(
+    metadata: &[(&'a str, &'a str)],
+    line: &str,
+    has_level_label: bool,
+) -> &'a str {
     if let Some(level) = level_from_fields(metadata) {
         return level;
     }
@@ -71,13 +81,15 @@ pub(super) fn detect_level<'a>(metadata: &[(&'a str, &'a str)], line: &str) -> &
     if is_json && let Some(level) = level_from_json(line) {
         return level;
     }
-    if !match_logfmt && metadata.iter().any(|(name, _)| level::key_rank(name).is_some()) {
-        return UNKNOWN_LEVEL;
-    }
 
-    let has_traceback = || metadata.iter().any(|(name, _)| TRACEBACK_KEYS.contains(name));
-    level_from_text(line, match_logfmt)
-        .unwrap_or_else(|| if has_traceback() { "error" } else { UNKNOWN_LEVEL })
+    // Without a key, the line has only words, which fields take precedence over.
+    let has_traceback =
+        metadata.iter().any(|(name, value)| level::is_traceback_key(name) && !value.is_empty());
+    let default_level = if has_traceback { "error" } else { UNKNOWN_LEVEL };
+    if !match_logfmt && (has_traceback || has_level_label || has_level_key(metadata)) {
+        return default_level;
+    }
+    level_from_text(line, match_logfmt).unwrap_or(default_level)
 }
 
 /// Returns whether a line may have a logfmt level key. Without one, [`level_from_text`] can stop at the first
@@ -103,7 +115,7 @@ fn level_from_json(line: &str) -> Option<&'static str> {
     let mut object_depth = 0u32;
     let mut array_depth = 0u32;
     let mut nested_level: Option<(u32, &'static str)> = None;
-    let (mut has_unread_key, mut may_have_code) = (false, false);
+    let (mut has_unread_key, mut may_have_code, mut has_traceback) = (false, false, false);
 
     while let Some(byte) = bytes.get(offset) {
         offset += 1;
@@ -124,11 +136,13 @@ fn level_from_json(line: &str) -> Option<&'static str> {
                 }
                 if level::key_rank(name).is_none() {
                     may_have_code |= object_depth <= 1 && level::is_code_key(name);
+                    has_traceback |=
+                        level::is_traceback_key(name) && has_value(value_after_key(line, offset));
                     continue;
                 }
                 let Some(value) = value_after_key(line, offset) else { continue };
                 let Some(level) = level_from_value(value) else {
-                    has_unread_key |= object_depth <= 1 && !matches!(value, "" | "null");
+                    has_unread_key |= object_depth <= 1 && has_value(Some(value));
                     continue;
                 };
 
@@ -144,7 +158,13 @@ fn level_from_json(line: &str) -> Option<&'static str> {
     }
 
     let coded_level = (has_unread_key || may_have_code).then(|| level::from_code(&top_level_fields(line)));
-    coded_level.flatten().or(nested_level.map(|(_, level)| level)).or(has_unread_key.then_some(UNKNOWN_LEVEL))
+    let known_level = coded_level.flatten().or(nested_level.map(|(_, level)| level));
+    known_level.or(has_traceback.then_some("error")).or(has_unread_key.then_some(UNKNOWN_LEVEL))
+}
+
+/// Returns whether a result of [`value_after_key`] is neither empty nor null.
+fn has_value(value: Option<&str>) -> bool {
+    !matches!(value, None | Some("" | "null"))
 }
 
 /// Returns the first members of a JSON object, up to a syntax error. String values lose their quotes.
@@ -191,6 +211,10 @@ fn value_after_key(line: &str, offset: usize) -> Option<&str> {
 fn level_from_text(line: &str, match_logfmt: bool) -> Option<&'static str> {
     let bytes = line.as_bytes();
     let mut word_level = level::from_line_start(line);
+    if word_level.is_some() && !match_logfmt {
+        return word_level;
+    }
+
     let mut has_unread_key = false;
     // Bytes before `quoted_until` are inside the quoted value of another key.
     let mut quoted_until = 0;

@@ -4,7 +4,7 @@ use super::*;
 
 #[track_caller]
 fn check(line: &str, expected: &str) {
-    assert_eq!(detect_level(&[], line), expected, "{line}");
+    assert_eq!(detect_level(&[], line, false), expected, "{line}");
 }
 
 #[test]
@@ -50,10 +50,10 @@ fn color_codes_are_ignored() {
 
 #[test]
 fn fields_take_precedence_over_line() {
-    assert_eq!(detect_level(&[("level", "notice")], "an error"), "notice");
-    assert_eq!(detect_level(&[("severity_number", "18"), ("severity_text", "Warning")], ""), "warn");
-    assert_eq!(detect_level(&[("severity_number", "18")], "info"), "error");
-    assert_eq!(detect_level(&[("severity_number", "0")], "info"), "info");
+    assert_eq!(detect_level(&[("level", "notice")], "an error", false), "notice");
+    assert_eq!(detect_level(&[("severity_number", "18"), ("severity_text", "Warning")], "", false), "warn");
+    assert_eq!(detect_level(&[("severity_number", "18")], "info", false), "error");
+    assert_eq!(detect_level(&[("severity_number", "0")], "info", false), "info");
     assert_eq!(level_from_fields(&[("LVL", "x"), ("Level", "ERR")]), Some("error"));
     assert_eq!(level_from_fields(&[("levels", "x"), ("sev", "y")]), None);
 }
@@ -69,6 +69,7 @@ fn recognizes_the_lines_of_servers_and_libraries() {
     check("2026-01-02T10:00:00Z 0 [System] [MY-010931] [Server] ready", "info");
     check("1:M 02 Jan 2026 10:00:00.100 # Can't save in background", "warn");
     check("E0102 10:00:00.100000 1 main.go:31] the debug server has crashed", "error");
+    check("2026.01.02 10:00:00.1 [ 7 ] {} <Information> Application: no error", "info");
     check("SEVERE: Servlet.service() threw", "error");
     check("fail: Shop.Cart[0]", "error");
     check("[10:00:00 WRN] retrying after an error", "warn");
@@ -94,9 +95,12 @@ fn numbers_are_read_by_the_format_of_their_sender() {
     check(r#"{"level":40,"message":"an error"}"#, "unknown");
     check(r#"msg="an error" level=3"#, "unknown");
     check("ERROR battery level=3", "error");
-    assert_eq!(detect_level(&[("level", "3")], "an error"), "unknown");
-    assert_eq!(detect_level(&[("level", "3"), ("severity", "SEVERE")], ""), "error");
-    assert_eq!(detect_level(&[("severity_number", "17"), ("severity_text", "Fehler")], ""), "error");
+    check(r#"{"level":40,"time":"2026-01-02 10:00:00","msg":"m"}"#, "unknown");
+    assert_eq!(detect_level(&[], "an error", true), "unknown");
+    assert_eq!(detect_level(&[], r#"{"level":50,"time":1,"msg":"m"}"#, true), "error");
+    assert_eq!(detect_level(&[("level", "3")], "an error", false), "unknown");
+    assert_eq!(detect_level(&[("level", "3"), ("severity", "SEVERE")], "", false), "error");
+    assert_eq!(detect_level(&[("severity_number", "17"), ("severity_text", "Fehler")], "", false), "error");
 }
 
 #[test]
@@ -109,5 +113,7 @@ fn traceback_is_an_error_unless_a_level_precedes_it() {
     check("panic: runtime error: index out of range", "fatal");
     check("WARN retrying\njava.io.IOException: closed", "warn");
     check("  at noon (or later)", "unknown");
-    assert_eq!(detect_level(&[("exception_stacktrace", "x")], "failed"), "error");
+    assert_eq!(detect_level(&[("exception_stacktrace", "x")], "no debug info", false), "error");
+    check(r#"{"message":"no debug info","error":{"stack_trace":"x"}}"#, "error");
+    check(r#"{"message":"done","stack_trace":null}"#, "unknown");
 }
