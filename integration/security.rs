@@ -2,7 +2,7 @@
 
 pub(crate) mod access;
 pub(crate) mod browsers;
-pub(crate) mod exposure;
+mod exposure;
 mod identity_provider;
 mod oidc;
 mod revocation;

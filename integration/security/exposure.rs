@@ -11,7 +11,7 @@ use super::sessions::QUERY_PATH;
 use crate::BINARY;
 use crate::faults::run_tricord;
 
-pub(crate) async fn wait_for_text(client: &TestClient, path: &str, expected: &str) -> Result<()> {
+async fn wait_for_text(client: &TestClient, path: &str, expected: &str) -> Result<()> {
     eventually(START_TIMEOUT, || async {
         let text = client.get(path, &[]).await?.text();
         ensure!(text.contains(expected), "no {expected:?} in {text}");

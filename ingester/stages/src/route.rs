@@ -309,20 +309,20 @@ impl ShardRouter {
         &mut builder.batch
     }
 
-    /// Like [`Self::writer_for`], but also counts the series that the caller is about to write. A rewritten
-    /// series has no origin, because write relabeling may merge series on purpose.
+    /// Like [`Self::writer_for`], but also counts the series that the caller is about to write. A delta series
+    /// that write relabeling has changed is sent without an origin, because the rules may add up senders on purpose.
     fn writer_for_series(
         &mut self,
         shard: ShardId,
         additional_bytes: usize,
-        is_rewritten: bool,
+        is_rewritten_delta: bool,
     ) -> &mut BatchWriter {
         self.writer_for(shard, additional_bytes);
         let builder = &mut self.builders[self.last_builder];
         if self.is_auxiliary {
             builder.auxiliary_series.push(builder.series);
         }
-        if let Some(origin) = self.origin.filter(|origin| *origin != NO_ORIGIN && !is_rewritten) {
+        if let Some(origin) = self.origin.filter(|origin| *origin != NO_ORIGIN && !is_rewritten_delta) {
             builder.origins.resize(builder.series as usize, NO_ORIGIN);
             builder.origins.push(origin);
         }
@@ -337,7 +337,7 @@ impl ShardRouter {
         labels: &[(&str, &str)],
         label_bytes: usize,
         data: &SeriesData<'_>,
-        is_rewritten: bool,
+        is_rewritten_delta: bool,
     ) -> u128 {
         let mut unwritten = data.samples;
         let mut exemplars = data.exemplars;
@@ -358,7 +358,7 @@ impl ShardRouter {
 
             let (samples, remaining) = unwritten.split_at(count);
             fingerprint = self
-                .writer_for_series(shard, TARGET_BATCH_BYTES, is_rewritten)
+                .writer_for_series(shard, TARGET_BATCH_BYTES, is_rewritten_delta)
                 .push_series(labels.iter().copied(), &SeriesData { samples, exemplars, delta: data.delta });
             (unwritten, exemplars) = (remaining, &[]);
         }
@@ -520,6 +520,20 @@ mod tests {
         let times: Vec<i64> =
             all_series.flat_map(|series| series.samples).map(|sample| sample.t_ms).collect();
         assert_eq!(times, (0..3).chain(0..sample_count as i64).collect::<Vec<_>>());
+    }
+
+    #[test]
+    fn only_rewritten_delta_series_lose_their_origin() {
+        let rules = RequestRules::for_test(1, "[{action: labeldrop, regex: pod}]");
+        let mut router = ShardRouter::new(Tenant::default(), 1, TenantLimits::default(), 1 << 20)
+            .with_write_rules(Some(rules));
+        router.set_origin(7);
+
+        for (name, label, delta) in [("a", "pod", true), ("b", "pod", false), ("c", "zone", true)] {
+            let data = SeriesData { samples: &[Sample::float(1, 1.0)], exemplars: &[], delta };
+            router.add_series(&[("__name__", name), (label, "x")], &data);
+        }
+        assert_eq!(router.finish().rounds[0][0].origins, [NO_ORIGIN, 7, 7]);
     }
 
     #[test]

@@ -85,8 +85,7 @@ impl ShardRouter {
 
         let shard = self.shard_resolver.series(labels);
         let mut remaining = None;
-        let is_rewritten = effect == RuleEffect::Rewritten;
-        if is_rewritten {
+        if effect == RuleEffect::Rewritten {
             let fingerprint = Labels::from_pairs(labels.iter().copied()).fingerprint();
             remaining = self.remove_collisions(fingerprint, data);
             if is_fully_discarded(remaining.as_deref(), data) {
@@ -100,10 +99,11 @@ impl ShardRouter {
 
         let label_bytes: usize = labels.iter().map(|(name, value)| name.len() + value.len() + 4).sum();
         let size = label_bytes + data_bytes(data);
+        let is_rewritten_delta = effect == RuleEffect::Rewritten && data.delta;
         let fingerprint = if size > TARGET_BATCH_BYTES {
-            self.add_oversized_series(shard, labels, label_bytes, data, is_rewritten)
+            self.add_oversized_series(shard, labels, label_bytes, data, is_rewritten_delta)
         } else {
-            self.writer_for_series(shard, size, is_rewritten).push_series(labels.iter().copied(), data)
+            self.writer_for_series(shard, size, is_rewritten_delta).push_series(labels.iter().copied(), data)
         };
         SeriesRoute::new(fingerprint, shard, effect)
     }
@@ -138,13 +138,13 @@ impl ShardRouter {
             if !is_fully_discarded(Some(samples.as_slice()), data) {
                 self.routed.items += samples.len() as u64;
                 let data = SeriesData { samples: &samples, exemplars: data.exemplars, delta: data.delta };
-                self.writer_for_series(shard, size, true).push_known_series(fingerprint, &data);
+                self.writer_for_series(shard, size, data.delta).push_known_series(fingerprint, &data);
             }
             return true;
         }
 
         self.routed.items += data.samples.len() as u64;
-        let writer = self.writer_for_series(shard, size, route.is_rewritten());
+        let writer = self.writer_for_series(shard, size, route.is_rewritten() && data.delta);
         match wire_labels {
             Some(wire_labels) => writer.push_wire_series(fingerprint, wire_labels, data),
             None => writer.push_known_series(fingerprint, data),
