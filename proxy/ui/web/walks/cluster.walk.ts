@@ -68,6 +68,7 @@ test("panels warn about missing shards, the status shows the cause, and both rec
       await page.goto(`${cluster.url}/ui/${screen}?${new URLSearchParams({ q })}`);
       const panel = page.getByRole("region").filter({ has: page.getByRole("table", { name: table }) });
       await panel.getByText(WARNING).waitFor();
+      await page.getByRole("banner").getByText("Partial data").waitFor();
       assert.ok((await countRows(page, table)) < IDS.length);
       opened.push([page, table]);
     }

@@ -1,7 +1,13 @@
 // Loads API responses into components, with caching per query scope and cancellation of superseded requests.
 
-import { keepPreviousData, QueryClient, type UseQueryResult, useQuery } from "@tanstack/react-query";
-import { useEffect, useEffectEvent } from "react";
+import {
+  keepPreviousData,
+  notifyManager,
+  QueryClient,
+  type UseQueryResult,
+  useQuery,
+} from "@tanstack/react-query";
+import { useEffect, useEffectEvent, useSyncExternalStore } from "react";
 import { useQueryScope } from "../state/session";
 import { onRefresh, useRefreshTimeMs } from "../state/timeRange";
 import { ApiError, type ApiRequest, type ApiResponse, fetchApi, type QueryScope } from "./client";
@@ -65,6 +71,20 @@ export function useLiveApi<T>(request: ApiRequest | undefined): ApiQuery<T> {
   const reload = useEffectEvent(() => request && query.refetch());
   useEffect(() => onRefresh(() => reload()), []);
   return toApiQuery(request, query);
+}
+
+/** Returns whether a response on the screen is incomplete, including those that no panel shows warnings for. */
+export function useHasIncompleteData(): boolean {
+  return useSyncExternalStore(subscribeToResponses, () =>
+    queryClient
+      .getQueriesData<Partial<ApiResponse<unknown>>>({ type: "active" })
+      .some(([, response]) => response?.warnings?.some(isIncompleteWarning)),
+  );
+}
+
+function subscribeToResponses(onChange: () => void): () => void {
+  // The cache also changes while other components render, so the notification must be deferred.
+  return queryClient.getQueryCache().subscribe(notifyManager.batchCalls(onChange));
 }
 
 /** Sends a request before the component that needs it renders. Only the keys of `useApi` have a refresh time. */

@@ -14,6 +14,7 @@ import type { ReactElement, ReactNode } from "react";
 import { Form } from "react-aria-components";
 import { useEnvironmentNames } from "../api/catalog";
 import { useIsDemo } from "../api/demo";
+import { useHasIncompleteData } from "../api/useApi";
 import { Button, CopyButton, IconButton } from "../components/Button";
 import { Select, TextField } from "../components/inputs";
 import { Link } from "../components/Link";
@@ -36,6 +37,7 @@ export function TopBar({ screen }: { screen: ScreenDefinition }): ReactElement {
   const incident = useParam("incident");
   const parent = incident ? "incident" : screen.parent;
   const isDemo = useIsDemo();
+  const hasIncompleteData = useHasIncompleteData();
   const permalink = (): string =>
     new URL(currentHref({ ...rangeParams(range), tenant, tz }), location.href).href;
   return (
@@ -55,6 +57,7 @@ export function TopBar({ screen }: { screen: ScreenDefinition }): ReactElement {
             Simulated data
           </Badge>
         )}
+        {hasIncompleteData && <Badge tone="warning">Partial data</Badge>}
       </div>
       <PaletteButton />
       <TenantSelector />
