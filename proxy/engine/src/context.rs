@@ -10,7 +10,7 @@ use crate::error::Error;
 use crate::federation::{FederatedQuery, Member};
 use crate::limits::TenantQueryLimits;
 use crate::plan::virtual_label::{CLUSTER_LABEL, TENANT_LABEL, VirtualLabel};
-use crate::scatter::{MissingShard, describe_missing};
+use crate::scatter::{MemberGap, MissingReason, MissingShard, describe_missing};
 use crate::tenants::TenantSet;
 
 /// The tenants, limits and deadline of one query. [`Engine::context`](crate::Engine::context) resolves the
@@ -212,9 +212,15 @@ impl QueryContext {
 
     /// Returns `missing` unchanged, or an error if shards are missing and partial results are not allowed.
     pub(crate) fn check_missing(&self, missing: Vec<MissingShard>) -> Result<Vec<MissingShard>, Error> {
-        match missing.is_empty() || self.allows_partial {
-            true => Ok(missing),
-            false => Err(Error::Unavailable(describe_missing(&missing))),
+        if missing.is_empty() || self.allows_partial {
+            return Ok(missing);
         }
+
+        let mut reasons = vec![describe_missing(&missing)];
+        // Only a member's warnings explain why its result is incomplete.
+        if missing.iter().any(|missing| missing.reason == MissingReason::Member(MemberGap::Incomplete)) {
+            reasons.extend(self.federation_warnings());
+        }
+        Err(Error::Unavailable(reasons.join("; ")))
     }
 }

@@ -71,7 +71,8 @@ async fn run_fragment(State(proxy): State<Proxy>, request: Request) -> Result<Ap
             body.map_err(|reason| Error::BadData(format!("cannot read the request body: {reason}")))?;
         let mut fragment = Fragment::decode(&body).map_err(|error| Error::BadData(error.to_string()))?;
         let stride = usize::try_from(context.params.count(SHARD_STRIDE_PARAMETER)?).unwrap_or(usize::MAX);
-        let query_context = context_with_timeout(&proxy, &context)?;
+        // The response lists the missing shards, and the entry point decides whether they fail its query.
+        let query_context = context_with_timeout(&proxy, &context)?.with_partial_results(true);
 
         let response = if accept_plan(&proxy, &mut fragment).await {
             member_query::execute(proxy.engine(), query_context, fragment, NonZeroUsize::new(stride)).await?

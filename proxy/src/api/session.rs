@@ -28,9 +28,9 @@ impl MaybePartial for ApiResponse {
     }
 }
 
-/// Returns the query context, with the request's `timeout` applied.
+/// Returns the query context, with the request's `timeout` and `partial_response` applied.
 pub(super) fn context_with_timeout(proxy: &Proxy, context: &RequestContext) -> Result<QueryContext, Error> {
-    let query_context = proxy.query_context(context);
+    let query_context = proxy.executor_context(context);
     Ok(match context.params.duration("timeout")? {
         Some(ms) => query_context.with_timeout(Duration::from_millis(u64::try_from(ms).unwrap_or(0))),
         None => query_context,
@@ -38,7 +38,7 @@ pub(super) fn context_with_timeout(proxy: &Proxy, context: &RequestContext) -> R
 }
 
 impl Proxy {
-    /// Returns the context for a PromQL query or a lookup. It always allows partial results, because a reply
+    /// Returns the context for a lookup. It always allows partial results, because a reply
     /// may combine several results. [`JsonReply::with_missing_shards`] then applies `partial_response` to the
     /// combined reply.
     pub(super) fn query_context(&self, context: &RequestContext) -> QueryContext {

@@ -38,7 +38,7 @@ const DEFAULT_MAX_FUNCTIONS: u64 = 200;
 
 /// Returns the context that applies the request's `timeout` and `partial_response`.
 fn query_context(call: &ApiCall) -> Result<QueryContext, Error> {
-    Ok(context_with_timeout(&call.proxy, &call.context)?.with_partial_results(!call.context.denies_partial()))
+    context_with_timeout(&call.proxy, &call.context)
 }
 
 fn non_empty(values: &[String]) -> Vec<String> {

@@ -69,7 +69,7 @@ async fn read_ahead(
     params: SqlParams,
 ) -> Result<(EncodedResult, Vec<u8>), Error> {
     let request = SqlRequest::parse(params)?;
-    let query_context = context_with_timeout(proxy, context)?.with_partial_results(!context.denies_partial());
+    let query_context = context_with_timeout(proxy, context)?;
     let mut result = EncodedResult::start(proxy, query_context, request).await?;
     let mut first = result.next_chunk(READ_AHEAD_BYTES).await?;
     if result.format == OutputFormat::Json {
