@@ -179,7 +179,8 @@ def check_names(rows, alerts):
 
 
 def check_runbook(alerts):
-    entries = re.findall(r"^### (Tricord\w+)$", (ROOT / RUNBOOK).read_text(), re.MULTILINE)
+    current = (ROOT / RUNBOOK).read_text().partition("## Removed alerts")[0]
+    entries = re.findall(r"^### (Tricord\w+)$", current, re.MULTILINE)
     names = [alert["name"] for alert in alerts]
     if sorted(entries) != sorted(names):
         sys.exit(f"{RUNBOOK} and the alerts differ: {sorted(set(entries) ^ set(names)) or 'an entry is there twice'}")

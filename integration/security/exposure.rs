@@ -4,21 +4,12 @@ use std::os::unix::fs::PermissionsExt;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
-use tricord_testkit::{START_TIMEOUT, SingleProcess, TestClient, eventually};
+use tricord_testkit::{START_TIMEOUT, SingleProcess, eventually};
 
 use super::browsers::{send, write_auth_files};
 use super::sessions::QUERY_PATH;
 use crate::BINARY;
 use crate::faults::run_tricord;
-
-async fn wait_for_text(client: &TestClient, path: &str, expected: &str) -> Result<()> {
-    eventually(START_TIMEOUT, || async {
-        let text = client.get(path, &[]).await?.text();
-        ensure!(text.contains(expected), "no {expected:?} in {text}");
-        Ok(())
-    })
-    .await
-}
 
 async fn check_failure(args: &[&str], expected: &str) -> Result<()> {
     let error = run_tricord(args).await.err().with_context(|| format!("{args:?} succeeded"))?;
@@ -62,6 +53,21 @@ async fn single_process_admits_no_website_and_closes_rpc_with_sign_in() -> Resul
     std::fs::rename(&copy, &secret)?;
     run_tricord(&list_tokens).await?;
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn optional_secret_admits_every_caller_with_a_warning() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let builder = SingleProcess::builder(BINARY).flags(["--shards=1", "--rpc-secret-optional"]);
+    let tricord = builder.flags(write_auth_files(dir.path())?).start().await?;
+    std::fs::remove_file(tricord.data_dir().join("rpc.secret"))?;
+
+    eventually(START_TIMEOUT, || async {
+        let status = run_tricord(&["cluster", "status", "--metadata", tricord.rpc()]).await?;
+        ensure!(status.contains("internal RPC accepts calls without a secret"), "{status}");
+        Ok(())
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread")]
