@@ -14,7 +14,7 @@ from typing import Any
 
 from bench.lab.network import Proxy, request
 from bench.rehearsal.report import check, log, wait_for
-from bench.rehearsal.settings import connect
+from bench.rehearsal.settings import RPC_VARIABLES, connect
 from bench.servers import Server, start_at
 
 # In the order of a rolling upgrade.
@@ -89,8 +89,9 @@ class Process:
         self.starts += 1
         output = Path(f"{self.name}.{self.starts}.log")
         address = f"127.0.0.1:{self.port}"
+        variables = RPC_VARIABLES | self.variables
         server = start_at(
-            self.command(binary), address, "/health/live", output, self.variables
+            self.command(binary), address, "/health/live", output, variables
         )
         self.server = self.lifetime.enter_context(server)
 
@@ -214,10 +215,19 @@ class Cluster:
     def upgrade(self, binary: Path) -> None:
         old_level = self.status()["format_level"]
         self.binary = binary
+
+        # Processes of 0.3.0 do not send the RPC secret.
+        for process in self.processes:
+            process.variables["TRICORD_RPC_SECRET_OPTIONAL"] = "true"
         for role in ROLES:
             self.restart(role)
             log(f"upgraded the role {role}")
             time.sleep(MIXED_VERSIONS_S)
+
+        for process in self.processes:
+            del process.variables["TRICORD_RPC_SECRET_OPTIONAL"]
+        for role in ROLES:
+            self.restart(role)
 
         self.wait_until_healthy()
         wait_for(

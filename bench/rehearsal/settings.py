@@ -12,6 +12,9 @@ TENANTS = ["velo", "platform"]
 TOKENS = {name: secrets.token_hex(32) for name in [*TENANTS, "operator"]}
 # The web UI's user is `operator`, and this is the hash of its password `rehearsal`.
 PASSWORD_HASH = "$2b$05$AGKfbfRMwbVY.sUr7WIk.eQRZrFgo6y18Vg/s./8PHHqWv5gTyWsi"
+# Unlike a setting, an unknown variable does not keep an older release from starting.
+RPC_VARIABLES = {"TRICORD_RPC_SECRET_FILE": "rpc.secret"}
+RPC_SECRET = secrets.token_hex(32)
 RULE_INTERVAL_S = 15
 
 GATEWAY_CALLS = 'sum by (service) (rate(traces_spanmetrics_calls_total{service="gateway", span_kind="SPAN_KIND_SERVER"%s}[1m]))'
@@ -60,6 +63,7 @@ def write_storage_settings(name: str, **more: object) -> str:
         for owner, token in TOKENS.items()
     }
     users = {"operator": {"tenants": ["*"], "rights": rights}}
+    Path(RPC_VARIABLES["TRICORD_RPC_SECRET_FILE"]).write_text(RPC_SECRET)
 
     settings = {
         "web_config": write(
