@@ -25,6 +25,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use tokio::time::{Instant, timeout, timeout_at};
 use tricord_alertmanager::Notification;
+use tricord_api::types::causes::omit_quoted_text;
 use tricord_model::time_units::MINUTE_MS;
 use tricord_model::{Labels, Tenant};
 use tricord_rules::{AlertState, EvaluationSettings, GroupState};
@@ -36,7 +37,6 @@ use enriched_alert::EnrichedAlert;
 pub(crate) use enricher::AlertEnricher;
 use hints::{HintAnnotations, join_lines};
 pub(crate) use hints::{append_params, append_tenants};
-use incident_labels::IncidentAssignment;
 pub(crate) use incident_labels::IncidentAssignments;
 pub use incident_lookup::IncidentLookup;
 
@@ -236,7 +236,11 @@ impl AlertEnricher {
         let new_incident = || self.incidents_enabled.then(|| with_tenant_prefix(incident, batch.tenant));
         let assignment = assignments.get_or_assign(&alert.rule_labels, starts_ms, *now_ms, new_incident);
         assignment.add_labels_to(&mut alert.notification.labels);
+        let has_current_quotes = alert.is_firing && cause.is_some();
         assignment.cause = cause.or(assignment.cause.take());
+        if !has_current_quotes && let Some(cause) = &mut assignment.cause {
+            cause.evidence = omit_quoted_text(&cause.evidence);
+        }
         // A resolved alert keeps its service, because the topology may not have been loaded for it.
         if service.is_some() && (alert.is_firing || assignment.service.is_none()) {
             assignment.service = service;
@@ -257,22 +261,25 @@ impl AlertEnricher {
         let deadline = batch.deadline;
 
         // Hints describe the time when an alert started firing, so its service is looked up only once. Log lines are
-        // looked up again, because they may have been deleted.
-        let needs_hints = |assignment: &IncidentAssignment, service: &ResolvedService| {
-            let known = assignment.hints.as_ref();
-            known.is_none_or(|(known, hints)| known != service || hints.contains_key("log_lines"))
-        };
+        // looked up for each notification, because they may have been deleted.
         let mut lookup_times: BTreeMap<ResolvedService, i64> = BTreeMap::new();
+        let mut without_hints = BTreeSet::new();
         let mut needs_changes = false;
         for alert in alerts.iter().filter(|alert| alert.is_firing) {
             let Some(service) = &alert.service else { continue };
             needs_changes = true;
-            if needs_hints(alert.assignment(assignments, now_ms), service) {
+            let assignment = alert.assignment(assignments, now_ms);
+            if !assignment.has_hints_of(service) {
+                without_hints.insert(service.clone());
+            }
+            if assignment.needs_hints_of(service) {
                 let latest = lookup_times.entry(service.clone()).or_default();
                 *latest = alert.notification.starts_at_ms.max(*latest);
             }
         }
 
+        let mut lookup_times = Vec::from_iter(lookup_times);
+        lookup_times.sort_by_key(|(service, _)| !without_hints.contains(service));
         let lookups =
             lookup_times.into_iter().take(MAX_HINTED_SERVICES).map(|(service, time_ms)| async move {
                 let hints = self.service_hints(tenants, &service, time_ms, external_url, deadline).await?;
@@ -293,9 +300,13 @@ impl AlertEnricher {
         for alert in alerts {
             let assignment = alert.assignment(assignments, now_ms);
             if let Some(service) = &alert.service {
-                let is_outdated = needs_hints(assignment, service);
-                if let Some(hints) = hints.get(service).filter(|_| is_outdated) {
+                let is_outdated = assignment.needs_hints_of(service);
+                let found = hints.get(service).filter(|_| is_outdated);
+                if let Some(hints) = found {
                     assignment.hints = Some((service.clone(), Arc::clone(hints)));
+                }
+                if found.is_none() || !alert.is_firing {
+                    assignment.remove_log_lines();
                 }
 
                 let cause = alert.cause.as_ref().map(|cause| cause.service.id.clone());

@@ -3,15 +3,13 @@
 use std::collections::BTreeMap;
 
 use tricord_alertmanager::Notification;
-use tricord_api::types::causes::omit_quoted_text;
-use tricord_api::types::incidents::{Incident, IncidentStatus};
+use tricord_api::types::incidents::{INCIDENT_ALERT_NAME, Incident, IncidentStatus, omit_quotes_of_alert};
 use tricord_api::types::inspection::Severity;
 use tricord_model::Tenant;
 
 use crate::Ruler;
 use crate::enrichment::{append_params, append_tenants};
 
-const ALERT_NAME: &str = "TricordIncident";
 /// An alert expires after this many inspection intervals, which leaves time for a failover.
 const VALID_INTERVALS: i64 = 4;
 const MIN_VALIDITY_MS: i64 = 60_000;
@@ -25,12 +23,7 @@ fn to_map(pairs: &[(&str, &str)]) -> BTreeMap<String, String> {
     set.map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect()
 }
 
-fn to_notification(
-    incident: &Incident,
-    tenant: &Tenant,
-    external_url: &str,
-    includes_quotes: bool,
-) -> Notification {
+fn to_notification(incident: &Incident, tenant: &Tenant, external_url: &str) -> Notification {
     let mut url = format!("{}/ui/incident", external_url.trim_end_matches('/'));
     append_params(&mut url, &[("id", &incident.id)]);
     append_tenants(&mut url, std::slice::from_ref(tenant));
@@ -38,7 +31,7 @@ fn to_notification(
     let cause = &incident.cause;
     let service = cause.nearest_service();
     let labels = to_map(&[
-        ("alertname", ALERT_NAME),
+        ("alertname", INCIDENT_ALERT_NAME),
         ("incident_id", &incident.id),
         ("severity", incident.severity.as_str()),
         ("entity", &cause.entity.name),
@@ -46,12 +39,10 @@ fn to_notification(
         ("env", &service.unwrap_or(&cause.entity).environment),
     ]);
 
-    let summary =
-        if includes_quotes { incident.summary.clone() } else { omit_quoted_text(&incident.summary) };
     Notification {
         tenant: tenant.clone(),
         labels,
-        annotations: to_map(&[("summary", &summary), ("investigate_url", &url)]),
+        annotations: to_map(&[("summary", &incident.summary), ("investigate_url", &url)]),
         starts_at_ms: incident.opened_s * 1000,
         ends_at_ms: 0,
         generator_url: url,
@@ -72,12 +63,7 @@ impl Ruler {
 
         let open = incidents.iter().filter(|incident| incident.status == IncidentStatus::Open);
         let selected = open.filter(|incident| min_severity.is_some_and(|min| incident.severity >= min));
-        let includes_quotes = self.enricher.log_lines > 0;
-        IncidentAlerts(
-            selected
-                .map(|incident| to_notification(incident, tenant, external_url, includes_quotes))
-                .collect(),
-        )
+        IncidentAlerts(selected.map(|incident| to_notification(incident, tenant, external_url)).collect())
     }
 
     /// Sends an alert for each selected open incident, and resolves the other alerts in
@@ -101,6 +87,12 @@ impl Ruler {
         due.extend(sent.0.iter().map(|alert| Notification { ends_at_ms, ..alert.clone() }));
         if due.is_empty() {
             return;
+        }
+
+        // Only a summary that was just read is known to quote no deleted data.
+        let includes_quotes = self.enricher.log_lines > 0 && open.is_some();
+        for alert in due.iter_mut().filter(|alert| !includes_quotes || alert.ends_at_ms <= now_ms) {
+            omit_quotes_of_alert(&alert.labels, &mut alert.annotations);
         }
 
         let sender = &self.context.sender;

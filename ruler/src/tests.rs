@@ -472,6 +472,33 @@ async fn alerts_get_incident_labels_and_hints() {
 }
 
 #[tokio::test]
+async fn only_firing_alerts_have_log_lines() {
+    let config = Config { log_lines: 1, ..Config::default() };
+    let (ruler, .., key) = ruler_with(&config, "name: g\nrules: [{alert: Down, expr: up == 0}]\n");
+    let group = ruler.context.groups.all().await.unwrap().groups[&key].clone();
+    let evaluator = GroupEvaluator { context: ruler.context.clone(), metrics: GroupMetrics::default(), key };
+    let dependencies = RuleDependencies::from_group(&group);
+    let settings = ruler.context.settings();
+    let mut state = Arc::new(GroupState::new(group, ruler.context.settings()));
+    let mut assignments = IncidentAssignments::default();
+
+    // The series ends after two minutes.
+    for (offset_ms, expected) in [(0, Some("no money")), (61_000, Some("no money")), (600_000, None)] {
+        let time_ms = now_ms() + offset_ms;
+        let progress = &mut EvaluationProgress::default();
+        evaluator.evaluate_once(&mut state, &dependencies, time_ms, false, progress).await.unwrap();
+
+        let state = Arc::make_mut(&mut state);
+        let sent = ruler
+            .enricher
+            .enriched_notifications(&evaluator, state, &mut assignments, &settings, time_ms)
+            .await;
+        assert_eq!(sent[0].annotations.get("log_lines").map(String::as_str), expected);
+        assert!(sent[0].annotations.contains_key("logs_url"));
+    }
+}
+
+#[tokio::test]
 async fn first_notification_names_the_cause_of_its_own_fault() {
     let pending = "name: g\nrules: [{alert: Slow, expr: up == 0, for: 20s}]\n";
 

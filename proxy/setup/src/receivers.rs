@@ -8,6 +8,7 @@ use axum::http::HeaderMap;
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
 use tricord_api::ApiError;
+use tricord_api::types::incidents::INCIDENT_ALERT_NAME;
 use tricord_metadata_client::namespaces::{Namespace, RECEIVERS, SETUP_FORMAT_LEVEL};
 use tricord_metadata_client::{ClusterHandle, Error, ErrorKind};
 use tricord_model::Tenant;
@@ -21,7 +22,6 @@ use crate::section::{EntryStore, SetupSection, require_decrypted, to_yaml};
 const LIST_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(4);
 /// The receiver of the alerts that match no route.
 const DEFAULT_RECEIVER: &str = "nobody";
-const INCIDENT_ALERT_NAME: &str = "TricordIncident";
 
 const ALERTS: Field = Field::choice("alerts", "Alerts of rules and SLOs", &["all", "critical", "none"]);
 const INCIDENTS: Field = Field::choice("incidents", "Incidents", &["critical", "all", "none"]);

@@ -25,6 +25,8 @@ const GRAPH_TTL: Duration = Duration::from_secs(5);
 const CATALOG_TTL: Duration = Duration::from_secs(30);
 const CHANGES_TTL: Duration = Duration::from_secs(10);
 const HINTS_TTL: Duration = Duration::from_secs(10 * 60);
+/// The TTL of hints that contain log lines, which may be deleted.
+const LOG_LINES_TTL: Duration = Duration::from_secs(10);
 /// Alerts of one service that start firing in the same time bucket share their hints.
 const HINTS_BUCKET_MS: i64 = 5 * 60_000;
 const MAX_CACHED_TENANT_SETS: usize = 100;
@@ -57,6 +59,7 @@ async fn run_lookup<T>(name: &str, lookup: impl Future<Output = Result<T, Backen
 impl AlertEnricher {
     pub(crate) fn new(config: &Config, backend: Arc<dyn CorrelationBackend>) -> Self {
         let shutdown = Shutdown::new();
+        let hints_ttl = if config.log_lines > 0 { LOG_LINES_TTL } else { HINTS_TTL };
         Self {
             rankings: CauseRankings::new(Arc::clone(&backend), config.log_lines > 0, shutdown.clone()),
             backend,
@@ -67,7 +70,7 @@ impl AlertEnricher {
             graph_cache: LookupCache::new(GRAPH_TTL, MAX_CACHED_TENANT_SETS, shutdown.clone()),
             catalog_cache: LookupCache::new(CATALOG_TTL, MAX_CACHED_TENANT_SETS, shutdown.clone()),
             changes_cache: LookupCache::new(CHANGES_TTL, MAX_CACHED_TENANT_SETS, shutdown.clone()),
-            hints_cache: LookupCache::new(HINTS_TTL, MAX_CACHED_HINTS, shutdown.clone()),
+            hints_cache: LookupCache::new(hints_ttl, MAX_CACHED_HINTS, shutdown.clone()),
             lookup_permits: Arc::new(TenantSemaphore::new(MAX_CONCURRENT_LOOKUPS)),
             shutdown,
         }

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use reqwest::Url;
+use tricord_api::types::incidents::LOG_LINES_ANNOTATION;
 use tricord_model::Tenant;
 
 use crate::backend::ServiceHints;
@@ -36,7 +37,7 @@ pub(super) fn to_annotations(
         let params = [("query", logs.query.as_str()), ("start", start.as_str()), ("end", end.as_str())];
         annotations.insert("logs_url", link("loki/api/v1/query_range", &params));
         if includes_lines {
-            annotations.insert("log_lines", join_lines(&logs.lines));
+            annotations.insert(LOG_LINES_ANNOTATION, join_lines(&logs.lines));
         }
     }
     annotations

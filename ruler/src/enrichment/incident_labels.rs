@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use tricord_api::types::incidents::LOG_LINES_ANNOTATION;
 use tricord_model::text::quote;
 use tricord_model::{Labels, METRIC_NAME, Sample, escape_regexp};
 use tricord_promql::value::QueryValue;
@@ -64,6 +65,24 @@ impl IncidentAssignment {
 
     fn needs_write(&self, now_ms: i64) -> bool {
         self.stored_ms == 0 || now_ms.saturating_sub(self.stored_ms) >= REWRITE_INTERVAL_MS
+    }
+
+    pub(super) fn has_hints_of(&self, service: &ResolvedService) -> bool {
+        self.hints.as_ref().is_some_and(|(known, _)| known == service)
+    }
+
+    pub(super) fn needs_hints_of(&self, service: &ResolvedService) -> bool {
+        let has_lines =
+            self.hints.as_ref().is_some_and(|(_, hints)| hints.contains_key(LOG_LINES_ANNOTATION));
+        has_lines || !self.has_hints_of(service)
+    }
+
+    pub(super) fn remove_log_lines(&mut self) {
+        if let Some((_, hints)) = &mut self.hints
+            && hints.contains_key(LOG_LINES_ANNOTATION)
+        {
+            Arc::make_mut(hints).remove(LOG_LINES_ANNOTATION);
+        }
     }
 
     /// Adds the incident labels to an alert's labels.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout};
 use tricord_api::types::causes::omit_quoted_text;
 use tricord_model::Tenant;
 use tricord_model::time_units::MINUTE_MS;
@@ -21,6 +21,8 @@ const ANALYSIS_TTL: Duration = ANALYSIS_TIMEOUT;
 const ANALYSIS_TTL_MS: i64 = ANALYSIS_TTL.as_millis() as i64;
 /// How long the result of an analysis describes the current state. This is the length of its window.
 const MAX_ANALYSIS_AGE_MS: i64 = 5 * MINUTE_MS;
+/// How long a summary keeps its quotes, whose source may be deleted. This exceeds the default interval between notifications.
+const QUOTE_TTL: Duration = Duration::from_secs(90);
 const MAX_CONCURRENT_ANALYSES: usize = 2;
 const MAX_CACHED_ANALYSES: usize = 1000;
 /// Maximum number of analyses that one batch of alerts starts.
@@ -28,6 +30,7 @@ const MAX_STARTED_ANALYSES: usize = 20;
 
 struct Analysis {
     time_ms: i64,
+    finished: Instant,
     /// `None` if the analysis was inconclusive.
     cause: Option<RankedCause>,
 }
@@ -69,7 +72,11 @@ impl CauseRankings {
         let since_ms = current_since_ms.max(own_since_ms);
 
         let analysis = self.cache.latest(&(tenants.to_vec(), service))?;
-        analysis.cause.clone().filter(|_| analysis.time_ms >= since_ms)
+        let mut cause = analysis.cause.clone().filter(|_| analysis.time_ms >= since_ms)?;
+        if !self.includes_quotes || analysis.finished.elapsed() > QUOTE_TTL {
+            cause.summary = omit_quoted_text(&cause.summary);
+        }
+        Some(cause)
     }
 
     /// Returns whether an analysis of the service is running.
@@ -96,17 +103,11 @@ impl CauseRankings {
         for (key, time_ms) in due.take(MAX_STARTED_ANALYSES) {
             let backend = Arc::clone(&self.backend);
             let permits = Arc::clone(&self.permits);
-            let includes_quotes = self.includes_quotes;
             let (tenants, service) = key.clone();
             let analyze = async move {
                 let _permit = permits.acquire(tenants.first()?).await?;
                 match backend.find_cause(&tenants, &service, time_ms).await {
-                    Ok(mut cause) => {
-                        if !includes_quotes && let Some(cause) = &mut cause {
-                            cause.summary = omit_quoted_text(&cause.summary);
-                        }
-                        Some(Analysis { time_ms, cause })
-                    }
+                    Ok(cause) => Some(Analysis { time_ms, finished: Instant::now(), cause }),
                     Err(error) => {
                         tracing::debug!(%service, %error, "root cause analysis for an alert failed");
                         None

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tricord_alert_routing::LabelSet;
+use tricord_api::types::incidents::omit_quotes_of_alert;
 use tricord_receivers::NotifiedAlert;
 
 use super::alerts::check_size;
@@ -35,7 +36,9 @@ fn summarize(config: &OnCallConfig, mut content: GroupContent) -> PageSummary {
     }
     // The most severe alerts come first, so that they are not left out.
     content.alerts.sort_by_cached_key(|alert| std::cmp::Reverse(config.severity_rank(&alert.labels)));
-    let first = content.alerts.first().cloned().unwrap_or_default();
+    let mut first = content.alerts.first().cloned().unwrap_or_default();
+    // The title is copied to the history, where a delete of the quoted lines would not find it.
+    omit_quotes_of_alert(&first.labels, &mut first.annotations);
     let mut common_labels = first.labels.clone();
     common_labels
         .retain(|name, value| content.alerts.iter().all(|alert| alert.labels.get(name) == Some(value)));
@@ -129,7 +132,8 @@ fn has_new_alerts(previous: &PageSummary, current: &PageSummary) -> bool {
     current.alert_count > previous.alert_count || known.truncated_alerts == 0 && alerts.iter().any(is_new)
 }
 
-/// Resolves a page. If `content` is set, everyone who was notified gets a notification with it.
+/// Resolves a page. If `content` is set, everyone who was notified gets a notification with it. A resolved page is
+/// stored for days, so it loses its quotes of logs and spans.
 pub(super) fn close(
     transaction: &mut Transaction,
     mut page: Page,
@@ -139,8 +143,14 @@ pub(super) fn close(
 ) -> Page {
     page.resolution = Some(PageResolution { by: actor.to_owned(), at_ms: transaction.now_ms });
     (page.deadline_ms, page.is_muted) = (None, false);
-    if let Some(content) = content {
-        page.summary.content = summarize(&transaction.config.on_call, content).content;
+
+    let should_notify = content.is_some();
+    let mut content = content.unwrap_or_else(|| page.summary.content.unpack());
+    for alert in &mut content.alerts {
+        omit_quotes_of_alert(&alert.labels, &mut alert.annotations);
+    }
+    page.summary.content = summarize(&transaction.config.on_call, content).content;
+    if should_notify {
         notify_recipients(transaction, &page, &page.notified);
     }
     let duration_seconds = Some(transaction.seconds_since(page.opened_ms));

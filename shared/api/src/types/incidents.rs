@@ -6,11 +6,27 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tricord_model::period::Period;
 
-use super::causes::{AffectedEndpoint, CauseEvidence};
+use super::causes::{AffectedEndpoint, CauseEvidence, omit_quoted_text};
 use super::changes::Change;
 use super::inspection::{Finding, Severity};
 use crate::parameters::parameters;
 use crate::time::TimeParam;
+
+/// The name of the alert that reports an incident.
+pub const INCIDENT_ALERT_NAME: &str = "TricordIncident";
+/// The annotation with the error lines of an alert's service.
+pub const LOG_LINES_ANNOTATION: &str = "log_lines";
+
+/// Removes the text of logs and spans from the annotations that Tricord adds to an alert.
+pub fn omit_quotes_of_alert(labels: &BTreeMap<String, String>, annotations: &mut BTreeMap<String, String>) {
+    let is_incident = labels.get("alertname").is_some_and(|name| name == INCIDENT_ALERT_NAME);
+    let quoting_name = if is_incident { "summary" } else { "incident_evidence" };
+
+    annotations.remove(LOG_LINES_ANNOTATION);
+    if let Some(text) = annotations.get_mut(quoting_name) {
+        *text = omit_quoted_text(text);
+    }
+}
 
 parameters! {
     /// The parameters of the incident list.

@@ -3,6 +3,7 @@
 use std::cmp::Reverse;
 
 use tricord_api::ApiError;
+use tricord_api::types::incidents::omit_quotes_of_alert;
 use tricord_api::types::on_call::{
     AcknowledgeRequest, OnCallPage, PageAlert, PageAlertStatus, PageChangeRequest, PageList, PageListParams,
     PageState,
@@ -52,7 +53,12 @@ pub(super) async fn get(call: ApiCall) -> ApiResult<OnCallPage> {
             || Error::NotFound("page not found; old resolved pages are only in the history".to_owned());
         let page = snapshot.state.page(&call.id).ok_or_else(not_found)?;
 
-        let alerts = page.summary.content.unpack().alerts.into_iter().map(render_alert).collect();
+        // The page has a copy of its alerts, whose quotes may have been deleted since.
+        let mut alerts = page.summary.content.unpack().alerts;
+        for alert in &mut alerts {
+            omit_quotes_of_alert(&alert.labels, &mut alert.annotations);
+        }
+        let alerts = alerts.into_iter().map(render_alert).collect();
         Ok(OnCallPage { alerts: Some(alerts), ..render_page(page) })
     })
     .await

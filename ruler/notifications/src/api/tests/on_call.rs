@@ -34,6 +34,23 @@ async fn webhook_opens_and_resolves_a_page() {
 }
 
 #[tokio::test]
+async fn pages_omit_quoted_text() {
+    let api = TestApi::start(false).await;
+    for (name, annotation) in [("TricordIncident", "summary"), ("Down", "incident_evidence")] {
+        let mut body = webhook_body(name, "firing");
+        body["alerts"][0]["annotations"] = json!({ annotation: r#"a logs "secret""#, "log_lines": "secret" });
+        post_data(&api, "webhook/default", &body).await;
+    }
+
+    let list = api.get_data("pages").await;
+    assert_eq!(list["total"], 2);
+    for listed in list["pages"].as_array().unwrap() {
+        let page = api.get_data(&format!("pages/{}", listed["id"].as_str().unwrap())).await.to_string();
+        assert!(page.contains("a logs") && !page.contains("secret"), "{page}");
+    }
+}
+
+#[tokio::test]
 async fn pages_change_state_and_are_listed_by_it() {
     let api = TestApi::start(false).await;
     let (acknowledged, resolved) =
