@@ -29,14 +29,22 @@ fn new_session<'a>(engine: &'a Engine, tenant: &Tenant) -> CorrelationSession<'a
     CorrelationSession::for_all_clusters(engine, tenant.clone(), now_ms())
 }
 
-/// Returns whether the log queries of an incident's quotes find fewer lines than they did.
-async fn has_lost_lines(session: &CorrelationSession<'_>, incident: &Incident) -> Result<bool, Error> {
+/// Returns whether the queries of an incident's quotes find fewer log lines or failed spans than they did.
+async fn has_lost_data(session: &CorrelationSession<'_>, incident: &Incident) -> Result<bool, Error> {
     for evidence in quoting_evidence(incident) {
-        if evidence.language == QueryLanguage::Logql {
-            let counts = count_lines_by_service(session, &evidence.query, evidence.period).await?;
-            if counts.values().sum::<f64>() < evidence.count.unwrap_or(1) as f64 {
-                return Ok(!session.has_outage());
+        let count: f64 = match (evidence.language, evidence.kind, evidence.count) {
+            (QueryLanguage::Logql, ..) => {
+                count_lines_by_service(session, &evidence.query, evidence.period).await?.values().sum()
             }
+            (QueryLanguage::Traceql, EvidenceKind::Errors, Some(_)) => {
+                let query = format!("{} | count_over_time()", evidence.query);
+                let series = session.evaluate_traceql_in_steps(&query, evidence.period, 1).await?;
+                series.iter().flat_map(|series| &series.points).filter(|count| count.is_finite()).sum()
+            }
+            _ => continue,
+        };
+        if count.round() < evidence.count.unwrap_or(1) as f64 {
+            return Ok(!session.has_outage());
         }
     }
     Ok(false)
@@ -58,7 +66,7 @@ async fn may_quote_lines(
     if counts.keys().any(|service| may_quote_events || text.contains(service.as_str())) {
         return Ok(true);
     }
-    has_lost_lines(session, incident).await
+    has_lost_data(session, incident).await
 }
 
 /// Like [`deletion::delete_records`], and also removes the quotes of deleted log lines.
@@ -107,7 +115,7 @@ pub async fn erase_traces(
     is_dry_run: bool,
 ) -> Result<ErasureReport, Error> {
     let mut incidents = store::load_stored(&new_session(engine, tenant)).await?;
-    if is_dry_run || incidents.is_empty() {
+    if is_dry_run || incidents.iter().all(|incident| quoted_period(incident).is_none()) {
         return deletion::erase_traces(engine, tenant, selection, is_dry_run).await;
     }
 
@@ -144,10 +152,10 @@ pub async fn remove_expired(
     let mut ids = Vec::new();
     for incident in incidents {
         let session = new_session(engine, tenant).in_background();
-        // Log retention rules remove lines without a request to this proxy.
+        // Log retention rules and federation members remove data without a request to this proxy.
         let is_visible = !quotes_before(&incident, session.horizon_ms()?);
         if quotes_before(&incident, cutoff_ms)
-            || (is_visible && has_lost_lines(&session, &incident).await.unwrap_or(false))
+            || (is_visible && has_lost_data(&session, &incident).await.unwrap_or(false))
         {
             ids.push(incident.id);
         }

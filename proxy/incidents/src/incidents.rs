@@ -27,7 +27,7 @@ use crate::store;
 pub use crate::store::load;
 pub use markdown::format_markdown;
 pub(crate) use snapshot::remove_expired_snapshots;
-pub use snapshot::{needs_snapshot, preserve_evidence};
+pub use snapshot::{needs_snapshot, preserve_evidence, rename_snapshot};
 use tracker::{InspectionGaps, add_event};
 use tricord_correlation::causes::{CausesRequest, find_causes};
 use tricord_correlation::period::Period;

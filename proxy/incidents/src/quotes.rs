@@ -1,9 +1,8 @@
 //! Finds and removes the text that an incident has copied from logs and spans.
 
 use tricord_api::types::causes::{CauseEvidence, omit_quoted_text};
-use tricord_api::types::changes::Change;
+use tricord_api::types::changes::{Change, ChangeSource};
 use tricord_api::types::incidents::{Incident, IncidentEventKind};
-use tricord_correlation::QueryLanguage;
 use tricord_correlation::period::{MINUTE_MS, Period};
 
 /// A summary in the timeline may quote data from this long before the onset.
@@ -21,7 +20,7 @@ fn is_summary(kind: IncidentEventKind) -> bool {
 
 /// Returns whether the description of a change comes from a log record.
 fn is_logged(change: &Change) -> bool {
-    change.evidence.language == QueryLanguage::Logql && change.description != change.kind
+    change.sources.iter().any(|source| *source != ChangeSource::Detected) && change.description != change.kind
 }
 
 /// Returns the evidence whose description quotes telemetry.

@@ -122,6 +122,27 @@ impl IncidentSnapshots<'_> {
     }
 }
 
+/// Runs [`snapshots::rename`], and records the new name in the timeline of the snapshot's incident.
+///
+/// # Errors
+/// The errors of that function, and of writing documents.
+#[tricord_runtime::boxed_future]
+pub async fn rename_snapshot(
+    engine: &Engine,
+    tenant: &Tenant,
+    name: &str,
+    new_name: String,
+) -> Result<Snapshot, Error> {
+    let renamed = snapshots::rename(engine, tenant, name, new_name).await?;
+
+    // An incident may delete the snapshot that it names to make room for another.
+    let is_affected = |incident: &Incident| incident.snapshot.as_deref() == Some(name);
+    let text = format!("The snapshot was renamed to {}.", renamed.name);
+    let own = IncidentSnapshots { engine, tenant };
+    own.record(&is_affected, None, &text).await?;
+    Ok(renamed)
+}
+
 /// Runs [`snapshots::remove_expired`], and records the deletions in the timelines of the incidents.
 pub(crate) async fn remove_expired_snapshots(
     engine: &Engine,

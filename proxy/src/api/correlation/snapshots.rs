@@ -4,6 +4,7 @@ use tracing::Instrument;
 use tricord_api::types::snapshots::{Snapshot, SnapshotParams};
 use tricord_correlation::Period;
 use tricord_correlation::snapshots::{self, SnapshotQuota, SnapshotRequest};
+use tricord_incidents::incidents::rename_snapshot;
 use tricord_proxy_engine::Error;
 
 use crate::api::reply::{JsonReply, to_json};
@@ -20,7 +21,7 @@ pub(super) async fn create(call: ApiCall, params: SnapshotParams) -> ApiResult<S
             return Err(Error::invalid_parameter("rename", "it allows only the parameter name"));
         }
         return TypedReply::new(
-            &snapshots::rename(proxy.engine(), &tenant, &params.rename, params.name).await?,
+            &rename_snapshot(proxy.engine(), &tenant, &params.rename, params.name).await?,
         );
     }
 
