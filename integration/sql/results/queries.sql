@@ -115,3 +115,5 @@ SELECT x, avg(x) IN (SELECT avg(x) FROM (VALUES (1), (3)) t(x)) FROM (VALUES (1)
 -- rows: [[1, false], [2, true]]
 SELECT string_agg(s, ',' ORDER BY n), string_agg(s, ',' ORDER BY s), string_agg(DISTINCT s, ',' ORDER BY s DESC) FROM (VALUES (1, 'b'), (2, 'a'), (3, 'c')) t(n, s)
 -- rows: [["b,a,c", "a,b,c", "c,b,a"]]
+SELECT s LIKE repeat('_', 20) || '.\%(', s NOT ILIKE 'A%' || repeat('_', 20), s LIKE p FROM (VALUES (1, repeat('a', 20) || '.%(', repeat('_', 23)), (2, repeat('b', 21) || '%(', 'a%'), (3, 'c', NULL)) t(n, s, p) ORDER BY n
+-- rows: [[true, false, true], [false, true, false], [false, true, null]]

@@ -467,12 +467,15 @@ fn plan_query(
 /// Returns whether evaluating `rest` over `series` series may be slow.
 fn is_heavy(rest: &Expr, series: usize, grid: EvalGrid) -> bool {
     let mut nodes = 0;
-    let mut has_subquery = false;
+    let mut has_unknown_cost = false;
     rest.walk(&mut |node| {
         nodes += 1;
-        has_subquery |= matches!(node.kind, ExprKind::Subquery(_));
+        has_unknown_cost |= match &node.kind {
+            ExprKind::Call(call) => call.func == tricord_promql::functions::Function::LabelReplace,
+            kind => matches!(kind, ExprKind::Subquery(_)),
+        };
     });
-    has_subquery || (series + 1) * nodes * grid.steps() > MAX_INLINE_VALUES
+    has_unknown_cost || (series + 1) * nodes * grid.steps() > MAX_INLINE_VALUES
 }
 
 /// Sorts a vector by labels unless the original query defines an order. The evaluator cannot do this, because

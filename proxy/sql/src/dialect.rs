@@ -81,6 +81,7 @@ const TYPED_REWRITES: &[TypedRewrite] = &[
     numbers::replace_float_cast,
     numbers::equate_zeros,
     text::replace_regex,
+    text::replace_slow_like,
     arrays::replace_cast,
     casts::replace_cast,
     clauses::replace_null_safe_comparison,

@@ -10,13 +10,13 @@
 //!   before they are allocated.
 //! - `json` reads the JSON columns, and `planner` applies the caps to operators.
 
+mod adapted_aggregate;
 mod aggregate;
 mod capped;
 mod cost;
 mod json;
 mod planner;
 mod series;
-mod string_agg;
 #[cfg(test)]
 mod tests;
 
@@ -30,8 +30,7 @@ use datafusion::logical_expr::planner::ExprPlanner;
 use datafusion::logical_expr::{AggregateUDF, ScalarUDF, WindowUDF};
 
 use crate::postgres;
-pub use cost::SIZE_CHECK;
-pub(crate) use cost::logical_size;
+pub use cost::{SIZE_CHECK, logical_size};
 
 /// The name of the function behind `json ->> key`. It returns `Utf8View`.
 pub const JSON_AS_TEXT: &str = "json_as_text";
@@ -109,8 +108,7 @@ pub fn aggregate_functions() -> Vec<Arc<AggregateUDF>> {
             is_listed(AGGREGATE_FUNCTIONS, function.name())
                 || ORDER_DEPENDENT_AGGREGATES.contains(&function.name())
         });
-        functions.retain(|function| function.name() != "string_agg");
-        functions.push(Arc::new(AggregateUDF::new_from_impl(string_agg::SortingStringAgg::default())));
+        functions = functions.into_iter().map(adapted_aggregate::adapt).collect();
         functions.extend(aggregate::exact_aggregates());
         functions.push(sum_row_counts());
         functions

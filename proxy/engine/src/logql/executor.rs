@@ -222,7 +222,7 @@ impl<'a> LogQueryExecutor<'a> {
             return Err(Error::Unavailable(message));
         }
 
-        let is_heavy = gathered.iter().any(|subplan| subplan.is_heavy);
+        let is_heavy = gathered.iter().any(|subplan| subplan.is_heavy) || plan::uses_label_replace(&expr);
         let evaluating = tricord_runtime::blocking_when(is_heavy, move || {
             let states = gathered.into_iter().map(|subplan| merge::merge_series(subplan.partials));
             let states = states.collect::<Result<_, _>>()?;

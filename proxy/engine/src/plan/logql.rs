@@ -94,6 +94,17 @@ pub fn uses_absent(expr: &MetricExpr) -> bool {
     }
 }
 
+/// Returns whether `expr` uses `label_replace`, whose regular expression can be slow even for few series.
+#[must_use]
+pub fn uses_label_replace(expr: &MetricExpr) -> bool {
+    match expr {
+        MetricExpr::LabelReplace(_) => true,
+        MetricExpr::Vector(vector) => uses_label_replace(&vector.expr),
+        MetricExpr::Binary(binary) => uses_label_replace(&binary.left) || uses_label_replace(&binary.right),
+        MetricExpr::Range(_) | MetricExpr::Number(_) | MetricExpr::VectorOf(_) => false,
+    }
+}
+
 /// Builds a `bytes_over_time` aggregation whose range is one step.
 fn bytes_over_time(matchers: Vec<Matcher>, step_ns: i64) -> RangeAggregation {
     RangeAggregation {

@@ -3,12 +3,13 @@
 use datafusion::arrow::datatypes::DataType;
 use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawScalarExpr};
-use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable, Operator, binary_expr, cast, lit};
+use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable, Like, Operator, binary_expr, cast, lit};
 use datafusion::sql::sqlparser::ast::{
     self, BinaryOperator, CastKind, CharacterLength, UnaryOperator, Value,
 };
 use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
+use tricord_sql::postgres::array::{MAX_UNCHECKED_PATTERN_BYTES, any_function_name, is_slow_like};
 use tricord_sql::schema::TEXT;
 
 use super::calls::{as_call, cast_syntax, number_syntax, take, text_syntax};
@@ -279,14 +280,44 @@ pub(super) fn replace_regex(expr: &Expr, _: &RewriteContext<'_>) -> Result<Optio
     }
 }
 
-/// Returns whether a pattern is a constant with only text, anchors, groups and alternatives.
-fn is_plain_text(pattern: &Expr) -> bool {
-    if let Expr::Cast(coercion) = pattern {
-        return coercion.field.data_type().is_string() && is_plain_text(&coercion.expr);
+/// Replaces a `LIKE` whose pattern may be slow with `LIKE ANY`, which a timeout can stop.
+pub(super) fn replace_slow_like(expr: &Expr, _: &RewriteContext<'_>) -> Result<Option<Expr>> {
+    let Expr::Like(Like { negated, expr: text, pattern, case_insensitive, .. }) = expr else {
+        return Ok(None);
+    };
+    if constant_text(pattern).is_some_and(|pattern| !is_slow_like(pattern, *case_insensitive)) {
+        return Ok(None);
     }
-    let Some(pattern) = text_literal(pattern) else {
+
+    let operator = match (negated, case_insensitive) {
+        (false, false) => Operator::LikeMatch,
+        (false, true) => Operator::ILikeMatch,
+        (true, false) => Operator::NotLikeMatch,
+        (true, true) => Operator::NotILikeMatch,
+    };
+    let patterns = call("make_array", vec![cast((**pattern).clone(), TEXT)])?;
+    call(&any_function_name(operator), vec![cast((**text).clone(), TEXT), patterns]).map(Some)
+}
+
+/// Returns the text of a literal, which type coercion may have wrapped in a cast.
+fn constant_text(expr: &Expr) -> Option<&str> {
+    match expr {
+        Expr::Cast(coercion) if coercion.field.data_type().is_string() => constant_text(&coercion.expr),
+        _ => text_literal(expr),
+    }
+}
+
+/// Returns whether a pattern is a constant with only text, anchors, groups and alternatives, and has no long matches.
+fn is_plain_text(pattern: &Expr) -> bool {
+    let Some(pattern) = constant_text(pattern) else {
         return false;
     };
+
+    let is_short = |text: &str| text.len() <= MAX_UNCHECKED_PATTERN_BYTES;
+    let is_list = pattern.matches('(').count() <= 1 && pattern.split('|').all(is_short);
+    if !is_short(pattern) && !is_list {
+        return false;
+    }
 
     let mut characters = pattern.chars();
     while let Some(character) = characters.next() {

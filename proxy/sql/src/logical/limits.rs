@@ -5,7 +5,8 @@ use std::collections::HashMap;
 use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
 use datafusion::error::Result as DataFusionResult;
 use datafusion::logical_expr::{BinaryExpr, Expr, LogicalPlan};
-use tricord_sql::functions::{SIZE_CHECK, scalar_function};
+use datafusion::scalar::ScalarValue;
+use tricord_sql::functions::{SIZE_CHECK, logical_size, scalar_function};
 
 use crate::error::SqlError;
 use crate::statement::too_complex;
@@ -113,6 +114,15 @@ fn nested_casts(expr: &Expr) -> usize {
     deepest + usize::from(matches!(expr, Expr::Cast(_)))
 }
 
+fn constant_bytes(value: &ScalarValue) -> usize {
+    let allocated_bytes = value.size() - size_of_val(value);
+    match value {
+        // A list of texts can have a large buffer that is mostly unused.
+        ScalarValue::List(list) => allocated_bytes.min(logical_size(list.as_ref(), 0..1) as usize),
+        _ => allocated_bytes,
+    }
+}
+
 /// Limits the total size of the constants that are not merely compared with a column.
 pub(super) fn check_constants(plan: &LogicalPlan) -> Result<(), SqlError> {
     let mut bytes = 0;
@@ -124,7 +134,7 @@ pub(super) fn check_constants(plan: &LogicalPlan) -> Result<(), SqlError> {
             }
             _ => false,
         };
-        bytes += expr.as_literal().map_or(0, |value| value.size() - size_of_val(value));
+        bytes += expr.as_literal().map_or(0, constant_bytes);
         Ok(if is_comparison { TreeNodeRecursion::Jump } else { TreeNodeRecursion::Continue })
     };
     plan.apply_with_subqueries(|node| match node {

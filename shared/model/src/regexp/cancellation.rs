@@ -34,12 +34,13 @@ pub fn search_checkpoint(regex: &Regex, text: impl AsRef<[u8]>) {
 fn run_trials(regex: &Regex, text: &[u8]) {
     let mut length = MIN_TRIAL_BYTES.max((MAX_UNCHECKED_COST / regex.memory_usage().max(2) as u64) as usize);
 
+    // Resolving groups is the slowest kind of search.
     while length < text.len() {
         for part in [&text[..length], &text[text.len() - length..]] {
             if allocation::is_abandoned() {
                 return;
             }
-            std::hint::black_box(regex.is_match(part));
+            regex.captures(part, &mut regex.create_captures());
         }
         length *= 2;
     }

@@ -176,7 +176,8 @@ impl ArgumentRow<'_> {
 }
 
 /// Returns the bytes that a copy of these rows needs, even if the rows share their buffers.
-pub(crate) fn logical_size(array: &dyn Array, rows: Range<usize>) -> f64 {
+#[must_use]
+pub fn logical_size(array: &dyn Array, rows: Range<usize>) -> f64 {
     fn span<O: OffsetSizeTrait>(offsets: &[O], rows: Range<usize>) -> Range<usize> {
         offsets[rows.start].as_usize()..offsets[rows.end].as_usize()
     }

@@ -141,6 +141,9 @@ async fn functions_stop_within_a_value_and_between_rows_when_the_query_ends() {
     for sql in [
         "SELECT regexp_count(repeat('a', 1000 + value), 'a*b|a') FROM range(1)",
         "SELECT md5(value::text) FROM range(1000)",
+        "SELECT median(value) OVER (ORDER BY value) FROM range(1000)",
+        "SELECT percentile_cont(value, 0.5) OVER (ORDER BY value) FROM range(1000)",
+        r#"SELECT "~~ any"(value::text, make_array(repeat('_', 20))) FROM range(1000)"#,
     ] {
         let account = Arc::new(EndingQuery::default());
         allocation::with_account(Some(account), || MeteredFuture::new(check_error(sql, "was cancelled")))

@@ -11,8 +11,8 @@ use super::text::value_text;
 use super::{CallContext, Input, ListInput, Output, Overload, find_cast};
 use crate::result_size::check_value_size;
 use crate::schema::TEXT;
-pub use any::any_function_name;
 pub(super) use any::any_functions;
+pub use any::{MAX_UNCHECKED_PATTERN_BYTES, any_function_name, is_slow_like};
 
 pub(super) const FUNCTIONS: &[Overload] = crate::overloads! {
     "array_from_text"(text: Text) -> TextArray = Output::from_iter(parse_array(text)?);

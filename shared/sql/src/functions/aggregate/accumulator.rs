@@ -13,6 +13,7 @@ use datafusion::logical_expr::{Accumulator, EmitTo, GroupsAccumulator};
 use tricord_model::codec::{Reader, Writer};
 
 use super::state::{AggregateState, ResultSpec};
+use crate::memory::check_abandoned;
 
 /// Returns the values for the state `S`. Rows that fail the filter become NULL.
 fn input_values<S: AggregateState>(
@@ -97,6 +98,9 @@ impl<S: AggregateState> Accumulator for SingleAccumulator<S> {
     }
 
     fn evaluate(&mut self) -> Result<ScalarValue> {
+        // A window function does this for each row, and does not yield in between.
+        check_abandoned()?;
+
         let result = self.state.finish(&self.spec)?;
         if result.data_type() == self.spec.data_type {
             Ok(result)
