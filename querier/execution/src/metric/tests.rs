@@ -1,4 +1,4 @@
-//! Tests of aggregations whose series are divided into partitions.
+//! Tests of aggregations and subqueries whose series are divided into partitions.
 
 use tricord_model::{BatchView, BatchWriter, Epoch, Sample, SeriesData, ShardId, Tenant};
 use tricord_promql::aggregate::finish;
@@ -38,15 +38,15 @@ fn write(store: &Arc<Store>, seconds: std::ops::Range<i64>) {
     store.commit(SHARD, seq);
 }
 
-/// Returns the printed result series of an aggregation, and its statistics.
-fn aggregate(
+/// Returns the printed result series of a fragment, and its statistics.
+fn evaluate(
     store: &Arc<Store>,
-    op: AggregateOp,
+    op: Option<AggregateOp>,
     expr: &str,
     limits: QueryLimits,
     max_partition_bytes: u64,
 ) -> Result<(String, FragmentStats), Error> {
-    let param = if op == AggregateOp::Topk { vec![3.0] } else { vec![] };
+    let param = if op == Some(AggregateOp::Topk) { vec![3.0] } else { vec![] };
     let fragment = PromqlFragment {
         expr: expr.to_owned(),
         grid: GRID,
@@ -60,14 +60,17 @@ fn aggregate(
         series_limit: 0,
         max_slice_bytes: 0,
         operand: Vec::new(),
-        aggregate: Some(AggregateSpec { op, grouping: Grouping::default(), param }),
+        aggregate: op.map(|op| AggregateSpec { op, grouping: Grouping::default(), param }),
     };
     let prepared = PreparedFragment::new(&fragment, None, limits, max_partition_bytes, &Arc::default())?;
     let reader = store.reader(&[SHARD], &Tenant::default(), 0);
     let partial = prepared.run(&reader, &FragmentBudget::new(limits), &LimitCutoff::default())?;
 
-    let PartialBody::Groups(groups) = partial.body else { panic!("not an aggregation result") };
-    let (columns, _) = finish(prepared.aggregate.as_ref().unwrap(), groups, GRID).unwrap();
+    let columns = match partial.body {
+        PartialBody::Groups(groups) => finish(prepared.aggregate.as_ref().unwrap(), groups, GRID).unwrap().0,
+        PartialBody::Columns(columns) => columns,
+        _ => panic!("not a PromQL result"),
+    };
     assert!(!columns.is_empty(), "{expr}");
     Ok((format!("{columns:?}"), partial.stats))
 }
@@ -82,20 +85,21 @@ fn partitions_hold_fewer_samples_and_change_neither_results_nor_explicit_limits(
     write(&store, 400..600);
 
     for (op, expr) in [
-        (AggregateOp::Sum, "rate(all[1m])"),
-        (AggregateOp::Topk, "all"),
-        (AggregateOp::Avg, "histogram_quantile(0.5, rate(all[1m]))"),
-        (AggregateOp::Sum, "rate(some[1m]) / rate(all[1m])"),
-        (AggregateOp::Sum, "some or all"),
+        (Some(AggregateOp::Sum), "rate(all[1m])"),
+        (Some(AggregateOp::Topk), "all"),
+        (Some(AggregateOp::Avg), "histogram_quantile(0.5, rate(all[1m]))"),
+        (Some(AggregateOp::Sum), "rate(some[1m]) / rate(all[1m])"),
+        (Some(AggregateOp::Sum), "some or all"),
+        (None, "max_over_time(all[2m:10s])"),
     ] {
         let defaults = QueryLimits::default();
-        let (expected, stats) = aggregate(&store, op, expr, defaults, u64::MAX).unwrap();
+        let (expected, stats) = evaluate(&store, op, expr, defaults, u64::MAX).unwrap();
         let exact = QueryLimits { max_samples: stats.samples, max_series: stats.series, ..defaults };
         let too_low = QueryLimits { max_samples: stats.samples - 1, ..exact };
         let exempt = QueryLimits { max_samples: stats.samples / 2, exempts_pushdown: true, ..exact };
 
         for max_partition_bytes in [15_000, 30_000, 60_000] {
-            let run = |limits| aggregate(&store, op, expr, limits, max_partition_bytes);
+            let run = |limits| evaluate(&store, op, expr, limits, max_partition_bytes);
             assert_eq!(run(exact).unwrap().0, expected, "{expr}");
             assert_eq!(run(exempt).unwrap().0, expected, "{expr}");
             assert!(run(too_low).unwrap_err().to_string().contains("max_samples"), "{expr}");
