@@ -396,11 +396,6 @@ fn compare_with_recorded(
                         .collect();
                     // The reference server does not store this field.
                     actual.remove("event_name");
-                    // It also does not recognize OpenTelemetry's numbered levels.
-                    if actual.get("severity_text").is_some_and(|text| text == "ERROR2") {
-                        let level = actual.insert("detected_level".to_owned(), "ERROR2".to_owned());
-                        assert_eq!(level.as_deref(), Some("error"));
-                    }
                     assert_eq!(actual, expected, "{line}");
                 }
                 compared += 1;

@@ -2,7 +2,7 @@
 //! or keyword in the line. [`tricord_model::logs::level`] defines the names and numbers that senders use.
 //!
 //! The level is detected once, at ingestion, so that queries can count by level without reading log lines. A
-//! level's name takes precedence over its number. If a key's value is neither, no later word replaces it.
+//! level's name takes precedence over its number. If a key's value is neither, no other field replaces it.
 
 use tricord_model::logs::LEVEL_NAMES;
 use tricord_model::logs::level::{self, MAX_NAME_BYTES, NameScope};
@@ -46,11 +46,15 @@ fn read_level_keys<'a, T>(pairs: &[(&str, &'a str)], read: impl Fn(&'a str) -> O
     candidates.min_by_key(|(rank, _)| *rank).map(|(_, level)| level)
 }
 
-/// Returns the known level that labels or metadata name. As in Loki, `notice` keeps its name.
-pub(super) fn named_level(pairs: &[(&str, &str)]) -> Option<&'static str> {
-    read_level_keys(pairs, |value| match value.eq_ignore_ascii_case("notice") {
-        true => Some("notice"),
-        false => level_from_value(value),
+/// Returns the known level that labels or metadata name. As in Loki, `notice` and numbered levels, such as
+/// `ERROR2`, keep their names.
+pub(super) fn named_level<'a>(pairs: &[(&str, &'a str)]) -> Option<&'a str> {
+    read_level_keys(pairs, |value: &'a str| -> Option<&'a str> {
+        if value.eq_ignore_ascii_case("notice") {
+            return Some("notice");
+        }
+        let level = level_from_value(value)?;
+        Some(if value.as_bytes().last().is_some_and(u8::is_ascii_digit) { value } else { level })
     })
 }
 
@@ -227,7 +231,8 @@ fn level_from_text(line: &str, match_logfmt: bool) -> Option<&'static str> {
                 if match_logfmt && preceding.is_ascii_whitespace() && offset >= quoted_until =>
             {
                 let value = logfmt_level_value(line, offset).unwrap_or_default();
-                if let Some(level) = level::from_name(value, NameScope::Value) {
+                // As in Loki, `level=notice` is unknown.
+                if let Some(level) = level::from_name(value, NameScope::Value).filter(|_| value != "notice") {
                     return Some(level);
                 }
                 has_unread_key |= !value.is_empty();
@@ -249,9 +254,10 @@ fn level_from_text(line: &str, match_logfmt: bool) -> Option<&'static str> {
     }
 
     if has_unread_key {
-        // The key may be part of a message, as in `ERROR battery level=5`.
-        let (prefix, _) = line.split_once('=')?;
-        return level_from_text(prefix.rsplit_once(' ')?.0, false);
+        // The key may be part of a message, as in `ERROR battery level=5`, so the text outside of pairs counts.
+        let unquoted = line.split('"').next()?;
+        let words: Vec<&str> = unquoted.split(' ').filter(|word| !word.contains('=')).collect();
+        return level_from_text(&words.join(" "), false);
     }
     word_level
 }

@@ -12,7 +12,9 @@ fn level_key_takes_precedence_over_keyword() {
     check("the error is gone, level=info", "info");
     check("msg=\"level=error\" lvl=Dbg", "debug");
     check("level=\"WARNING\" x=1", "warn");
-    check("level=odd but an error", "unknown");
+    check("level=odd but an error", "error");
+    check("level=odd source=trace msg=\"an error\"", "unknown");
+    check("level=notice msg=error", "unknown");
     check("level=odd", "unknown");
     check("=error a=1 SeverityText=info", "info");
     check("error toplevel=info", "error");
