@@ -89,18 +89,7 @@ impl<'a> From<Value<'a>> for AttributeValues<'a> {
     }
 }
 
-impl<'a> AttributeValues<'a> {
-    /// Returns the value by which a metrics query groups the span, or `None` if the attribute is absent. A label
-    /// has a single value, so a list becomes its text.
-    #[inline]
-    pub(crate) fn into_group_value(self) -> Option<Value<'a>> {
-        if self.is_list && self.items.len() > 1 {
-            let elements: Vec<String> = self.items.iter().map(Value::to_string).collect();
-            return Some(Value::Text(format!("[{}]", elements.join(", ")).into()));
-        }
-        self.items.into_iter().next()
-    }
-
+impl AttributeValues<'_> {
     /// Returns a copy that borrows the strings.
     #[must_use]
     pub fn borrowed(&self) -> AttributeValues<'_> {

@@ -254,7 +254,8 @@ impl SpanAggregator {
         span: usize,
     ) -> Vec<Value<'static>> {
         let group = |(expr, missing_value): &(SpanFilter, Value<'static>)| {
-            let value = expr.evaluate(spans, tree, span).into_group_value();
+            let values = expr.evaluate(spans, tree, span);
+            let value = if values.is_list { None } else { values.items.into_iter().next() };
             value.map_or_else(|| missing_value.clone(), Value::into_owned)
         };
         self.group_by.iter().map(group).collect()

@@ -44,10 +44,6 @@ impl crate::spans::SpanSource for TestSpans {
         match attribute.to_string().as_str() {
             "duration" => Value::Duration(self.0[span].1 as i64).into(),
             "name" => Value::text(self.0[span].2).into(),
-            "span.tags" if self.0[span].2 != "untagged" => crate::spans::AttributeValues {
-                items: self.0[span].2.split(',').map(Value::text).collect(),
-                is_list: self.0[span].2.contains(','),
-            },
             "trace:id" => Value::Text(format!("{span:x}").into()).into(),
             _ => crate::spans::AttributeValues::default(),
         }
@@ -109,19 +105,6 @@ fn aggregates_spans_into_series() {
     assert_eq!(buckets.len(), 3, "1 ns is too short for a bucket");
     let quantiles = run_query("{} | quantile_over_time(duration, 1)", &spans);
     assert_eq!(quantiles, [series("p=1.0", [4e-9, 16e-9, 4e-9])]);
-}
-
-#[test]
-fn arrays_are_grouped_by_their_text() {
-    let spans = [(0, 1, "a,b"), (0, 1, "a,c"), (0, 1, "untagged"), (0, 1, "a,b"), (0, 1, "a")];
-    let series = run_query("{} | count_over_time() by(span.tags)", &spans);
-    let counts: Vec<String> =
-        series.iter().map(|(labels, points)| format!("{labels} {}", points[0])).collect();
-
-    assert_eq!(counts.len(), 4, "{counts:?}");
-    for expected in [r#""[\"a\", \"b\"]" 2"#, r#""[\"a\", \"c\"]" 1"#, r#""a" 1"#, r#""nil" 1"#] {
-        assert!(counts.contains(&format!("span.tags={expected}")), "{counts:?}");
-    }
 }
 
 #[test]

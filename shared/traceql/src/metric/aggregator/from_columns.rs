@@ -131,7 +131,8 @@ impl GroupColumns {
     /// Returns the series key of the row at an index.
     fn key(&self, index: usize, bucket: Option<Bucket>) -> SmallVec<[Value<'_>; 4]> {
         let values = self.columns.iter().map(|(column, missing_value)| {
-            column.value_at(index).into_group_value().unwrap_or_else(|| missing_value.borrowed())
+            let mut values = column.value_at(index).items;
+            values.pop().filter(|_| values.is_empty()).unwrap_or_else(|| missing_value.borrowed())
         });
         values.chain(bucket.map(|bucket| bucket.to_key())).collect()
     }
