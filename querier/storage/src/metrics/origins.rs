@@ -114,9 +114,10 @@ fn admit_point(ranges: &mut OriginRanges, origin: u64, t_ms: i64, start_ms: i64)
         ranges.shrink_to_fit();
     }
 
-    let start_ms = Some(start_ms).filter(|start_ms| *start_ms != 0 && *start_ms < t_ms);
     // A start time shows that a sender which restarts quickly does not overlap its predecessor.
-    let point_after_ms = t_ms.saturating_sub(EXPORT_DURATION_MS).max(start_ms.unwrap_or(i64::MIN));
+    let start_ms = Some(start_ms).filter(|start_ms| *start_ms != 0 && *start_ms <= t_ms);
+    let started_after_ms = start_ms.map_or(i64::MIN, |start_ms| start_ms.min(t_ms.saturating_sub(1)));
+    let point_after_ms = t_ms.saturating_sub(EXPORT_DURATION_MS).max(started_after_ms);
     let new = OriginRange {
         origin,
         after_ms: point_after_ms,
@@ -128,7 +129,8 @@ fn admit_point(ranges: &mut OriginRanges, origin: u64, t_ms: i64, start_ms: i64)
     let known_index = ranges.iter().position(|range| range.origin == origin);
     let mut own = known_index.map_or(new, |index| ranges[index]);
     // An origin that returns, as after a rollback, did not write in the meantime.
-    let has_restarted = match start_ms {
+    // Some senders give every point its own time as the start, which therefore shows no restart.
+    let has_restarted = match start_ms.filter(|start_ms| *start_ms < t_ms) {
         Some(start_ms) => start_ms > own.seen_ms.saturating_add(EXPORT_DURATION_MS),
         None => longest_interval(ranges).is_some_and(|longest| own.has_ended(own.seen_ms, t_ms, longest)),
     };
@@ -211,6 +213,7 @@ mod tests {
         check("b30 b45 a0 a15 b60");
         check("a10@1 b30@20 a50@40 a60@40");
         check("a10@1 b10.5@10.25 b25@10.25");
+        check("a10@1 b10.5@10.5 b20@10.5");
         check("a0 a15 b30 b45 b60 b75 a90 a105");
         check("a1 b2 c3 d4 e5 f6 g7 h8 i9 j10 k11 k12");
     }
@@ -221,6 +224,8 @@ mod tests {
         check("a1 b1.002! c0.998!");
         check("a0 a15 b7! b22! a30");
         check("a0 b7 a15! b22 a30! b37");
+        check("a1@1 b1@1! a15@15 b22@22! a30@30");
+        check("a1@1 b7@7 a15@15! b22@22 a30@30!");
         check("a0 b7 a600! b607 a1200! b1207");
         check("a10@1 b17@2 b32@2 b47@2 a100@1!");
         check("a1 b2 c3 d4 e5 f6 g7 h8 i9 j10 a11! h18! i19! j20");
