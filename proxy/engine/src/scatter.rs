@@ -303,7 +303,7 @@ impl ScatterExecutor {
                 unavailable,
                 stale,
                 suppressed,
-                "returning partial results: shards are unavailable, corrupt, possibly stale or lack cold data"
+                "shards are unavailable, corrupt, possibly stale or lack cold data"
             );
         }
     }
