@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use foldhash::HashMap;
 use parking_lot::Mutex;
 use prometheus_client::metrics::gauge::Gauge;
@@ -331,7 +332,7 @@ struct WriteRound<'a> {
 }
 
 impl WriteRound<'_> {
-    fn origins(&self, shard: ShardId) -> Vec<u64> {
+    fn origins(&self, shard: ShardId) -> Bytes {
         let index = self.batches.binary_search_by_key(&shard, |shard_batch| shard_batch.shard);
         index.map(|index| self.batches[index].origins.clone()).unwrap_or_default()
     }

@@ -1,4 +1,6 @@
-//! Tests that different OTLP inputs get their own series or a rejection, and which clusters derive `instance`.
+//! Tests that different OTLP inputs get their own series, and which clusters derive `instance`.
+
+use std::collections::BTreeSet;
 
 use anyhow::{Context, Result};
 use rand::rngs::StdRng;
@@ -15,111 +17,195 @@ use crate::storage::released::{archive_path, start_from_archive};
 /// The data format of release 0.2.0, the last one whose new clusters do not derive `instance`.
 const LAST_FORMAT_WITHOUT_DERIVATION: u32 = 8;
 
-/// The parts of an input in which generated senders differ. Only the first becomes a label.
-const DIFFERENCES: [&str; 8] = [
+/// The parts of an input in which generated senders differ. Only the first becomes a label of its own.
+const DIFFERENCES: [&str; 10] = [
     "service.instance.id",
     "faas.instance",
     "service.version",
-    "worker",
-    "scope",
     "scope version",
-    "name",
     "unit",
+    "scope",
+    "name",
+    "attribute name",
+    "overridden job",
+    "faas.instance and name",
 ];
+/// A new version of a sender can differ in this many of the first `DIFFERENCES`.
+const VERSIONED_DIFFERENCES: usize = 5;
 
-/// Sends a request, and returns the number of rejected data points.
-async fn export(client: &TestClient, request: &Value) -> Result<usize> {
+const SENDERS: usize = 3;
+const POINTS_PER_SENDER: usize = 6;
+const INTERVAL_MS: i64 = 15_000;
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum MetricType {
+    Gauge,
+    Cumulative,
+    Delta,
+}
+
+/// Sends a request, of which no data point may be rejected.
+async fn export(client: &TestClient, request: &Value) -> Result<()> {
     let response =
         eventually(START_TIMEOUT, || async { client.post_json("/v1/metrics", request).await?.success() })
             .await?;
-    Ok(response.json()?["partialSuccess"]["rejectedDataPoints"].as_str().unwrap_or("0").parse()?)
+    let partial_success = &response.json()?["partialSuccess"];
+    assert_eq!(partial_success["rejectedDataPoints"].as_str().unwrap_or("0"), "0", "{partial_success}");
+    Ok(())
 }
 
-/// Sends a new metric from two alternating pods. Returns the number of its series and of rejected points.
-async fn count_series(server: &SingleProcess, metric: &str) -> Result<(f64, usize)> {
+/// Sends a new metric from two alternating pods. Returns the number of its series that have an `instance`.
+async fn count_instances(server: &SingleProcess, metric: &str) -> Result<f64> {
     let client = server.client();
-    let mut rejected = 0;
-
     for (pod, age_ms) in [("a", 3_000), ("b", 2_000), ("a", 1_000)] {
         let attributes = otlp_attributes(&[("service.name", "cart"), ("k8s.pod.name", pod)]);
         let point = json!({"timeUnixNano": format!("{}000000", now_ms() - age_ms), "asDouble": 1});
         let scope = json!({"metrics": [{"name": metric, "gauge": {"dataPoints": [point]}}]});
         let request =
             json!({"resourceMetrics": [{"resource": {"attributes": attributes}, "scopeMetrics": [scope]}]});
-        rejected += export(&client, &request).await?;
+        export(&client, &request).await?;
     }
 
-    Ok((client.value(&format!("count({metric})"), None).await?, rejected))
+    assert_eq!(client.value(&format!("count({metric})"), None).await?, 2.0);
+    client.value(&format!(r#"count({metric}{{instance!=""}}) or vector(0)"#), None).await
 }
 
-/// Returns a request with gauge points whose value is the number of their sender.
-fn generate_request(rng: &mut StdRng, job: &str, difference: &str, sender: usize, times_ms: &[i64]) -> Value {
-    let text = |part: &str| if part == difference { ["甲", "乙", "丙"][sender] } else { "同" };
-    let mut attributes: Vec<_> = DIFFERENCES[..4].iter().map(|key| (*key, text(key))).collect();
-    attributes.push(("service.name", job));
-    attributes.shuffle(rng);
-
-    let point = |t_ms: &i64| json!({"timeUnixNano": format!("{t_ms}000000"), "asInt": sender});
-    let metric = json!({
-        "name": format!("shop.{}", text("name")),
-        "unit": format!("{{{}}}", text("unit")),
-        "gauge": {"dataPoints": times_ms.iter().map(point).collect::<Value>()},
-    });
-    let scope =
-        json!({"scope": {"name": text("scope"), "version": text("scope version")}, "metrics": [metric]});
-    json!({"resourceMetrics": [{"resource": {"attributes": otlp_attributes(&attributes)}, "scopeMetrics": [scope]}]})
+/// Senders of one service, which differ in one part of their input.
+struct GeneratedSenders {
+    job: String,
+    difference: &'static str,
+    metric_type: MetricType,
+    /// The start time of each sender. It exports at the end of each following interval.
+    starts_ms: [i64; SENDERS],
 }
 
-/// Three senders report six points each, at the same time or one after another, and their requests arrive in any order.
-async fn check_generated_senders(client: &TestClient, seed: usize) -> Result<()> {
-    let rng = &mut StdRng::seed_from_u64(seed as u64);
-    let job = format!("seed-{seed}");
-    let difference = DIFFERENCES[seed % DIFFERENCES.len()];
-    let is_concurrent = seed >= DIFFERENCES.len();
-    let start_ms = now_ms() - 300_000;
+impl GeneratedSenders {
+    /// Returns a request with some of a sender's points. Every value is `1000.pow(sender)`.
+    fn request(&self, rng: &mut StdRng, sender: usize, steps: &[i64]) -> Value {
+        let is_different = |part: &str| self.difference.split(" and ").any(|difference| difference == part);
+        let text = |part: &str| if is_different(part) { ["甲", "乙", "丙"][sender] } else { "同" };
 
-    let mut requests = Vec::new();
-    for sender in 0..3 {
-        let offset_ms =
-            if is_concurrent { rng.random_range(0..3_i64) * 5_000 } else { sender as i64 * 90_000 };
-        let times_ms: Vec<i64> = (0..6).map(|step| start_ms + offset_ms + step * 15_000).collect();
-        for chunk in times_ms.chunks(rng.random_range(2..=6)) {
-            requests.push(generate_request(rng, &job, difference, sender, chunk));
+        // Without an instance, all labels determine the shard.
+        let keys = &DIFFERENCES[usize::from(!is_different(DIFFERENCES[0]))..3];
+        let mut resource: Vec<_> = keys.iter().map(|key| (*key, text(key))).collect();
+        resource.push(("service.name", &self.job));
+        resource.shuffle(rng);
+
+        let key = format!("zone.{}", text("attribute name"));
+        let attributes = otlp_attributes(&[(&key, "a"), ("job", text("overridden job"))]);
+        let point = |step: &i64| {
+            let earlier_steps = if self.metric_type == MetricType::Delta { *step } else { 0 };
+            json!({
+                "startTimeUnixNano": format!("{}000000", self.starts_ms[sender] + earlier_steps * INTERVAL_MS),
+                "timeUnixNano": format!("{}000000", self.starts_ms[sender] + (step + 1) * INTERVAL_MS),
+                "asInt": 1000_u64.pow(sender as u32),
+                "attributes": attributes,
+            })
+        };
+        let points: Value = steps.iter().map(point).collect();
+
+        let mut metric =
+            json!({"name": format!("shop.{}", text("name")), "unit": format!("{{{}}}", text("unit"))});
+        let sum = |temporality| json!({"aggregationTemporality": temporality, "isMonotonic": true, "dataPoints": points});
+        match self.metric_type {
+            MetricType::Gauge => metric["gauge"] = json!({"dataPoints": points}),
+            MetricType::Delta => metric["sum"] = sum(1),
+            MetricType::Cumulative => metric["sum"] = sum(2),
         }
+
+        let scope =
+            json!({"scope": {"name": text("scope"), "version": text("scope version")}, "metrics": [metric]});
+        json!({"resourceMetrics": [{"resource": {"attributes": otlp_attributes(&resource)}, "scopeMetrics": [scope]}]})
     }
-    requests.shuffle(rng);
 
-    let mut rejected = 0;
-    for request in &requests {
-        rejected += export(client, request).await?;
+    /// Returns the requests with the points of `steps`, in random order and with some retries.
+    fn requests(&self, rng: &mut StdRng, steps: &[i64]) -> Vec<Value> {
+        let mut requests = Vec::new();
+        for sender in 0..SENDERS {
+            for chunk in steps.chunks(rng.random_range(2..=POINTS_PER_SENDER)) {
+                let copies = if rng.random_bool(0.25) { 2 } else { 1 };
+                requests.extend(std::iter::repeat_n(self.request(rng, sender, chunk), copies));
+            }
+        }
+        requests.shuffle(rng);
+        requests
     }
-    let has_instances = difference == DIFFERENCES[0];
-    assert_eq!(rejected > 0, is_concurrent && !has_instances, "{job}");
 
-    let data = client.api("/api/v1/query", &[("query", &format!("shop{{job={job:?}}}[1h]"))]).await?;
-    let all_series = data["result"].as_array().context("no result")?;
-    assert_eq!(all_series.len(), if has_instances { 3 } else { 1 }, "{job}");
+    /// Checks that each point is stored once, and that concurrent senders share no series.
+    async fn check(&self, client: &TestClient, is_concurrent: bool) -> Result<()> {
+        let selector = format!(r#"{{__name__=~"shop.*", job={:?}}}[1h]"#, self.job);
+        let data = client.api("/api/v1/query", &[("query", &selector)]).await?;
+        let all_series = data["result"].as_array().context("no result")?;
 
-    let mut stored = 0;
-    for series in all_series {
-        assert_eq!(series["metric"].as_object().context("no labels")?.len(), 3, "{series}");
-        let samples = series["values"].as_array().context("no samples")?;
-        stored += samples.len();
+        let has_instances = self.difference == DIFFERENCES[0];
+        let is_separated = |series: &&Value| series["metric"]["otel_collision"].is_string();
+        let expected = match is_concurrent {
+            _ if has_instances => (SENDERS, 0),
+            true => (SENDERS, SENDERS - 1),
+            false => (1, 0),
+        };
+        assert_eq!((all_series.len(), all_series.iter().filter(is_separated).count()), expected, "{data}");
 
-        let mut senders: Vec<_> = samples.iter().map(|sample| &sample[1]).collect();
-        senders.dedup();
-        let has_recurred = |index: usize| senders[..index].contains(&senders[index]);
-        assert!(!(0..senders.len()).any(has_recurred), "senders alternate in {series}");
+        let mut total = 0;
+        for series in all_series {
+            let samples = series["values"].as_array().context("no samples")?;
+            let values = samples.iter().map(|sample| Ok(sample[1].as_str().context("no value")?.parse()?));
+            let values: Vec<u64> = values.collect::<Result<_>>()?;
+
+            let is_delta = self.metric_type == MetricType::Delta;
+            total += if is_delta { values[values.len() - 1] } else { values.iter().sum() };
+            let senders: BTreeSet<u32> = values.iter().filter_map(|value| value.checked_ilog(1000)).collect();
+            assert!(!is_concurrent || senders.len() == 1, "senders share {series}");
+            assert_eq!(values[0] == 0, is_delta && is_separated(&series), "{series}");
+        }
+        assert_eq!(total, POINTS_PER_SENDER as u64 * 1_001_001, "{data}");
+        Ok(())
     }
-    assert_eq!(stored + rejected, 18, "{job}");
-    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn different_inputs_never_alternate_in_a_series_or_vanish_silently() -> Result<()> {
-    let server = SingleProcess::start(BINARY).await?;
-    for seed in 0..4 * DIFFERENCES.len() {
-        check_generated_senders(&server.client(), seed).await?;
+async fn different_inputs_are_separated_only_if_they_are_concurrent() -> Result<()> {
+    let mut server = SingleProcess::start(BINARY).await?;
+    let rng = &mut StdRng::seed_from_u64(1);
+    let start_ms = now_ms() - 600_000;
+
+    let mut concurrent = Vec::new();
+    for metric_type in [MetricType::Gauge, MetricType::Cumulative, MetricType::Delta] {
+        for (index, difference) in DIFFERENCES.into_iter().enumerate() {
+            let job = format!("{metric_type:?} {difference}");
+            // The metrics of one resource are exported together.
+            let has_offsets = difference.contains('.');
+            let starts_ms =
+                [0; SENDERS].map(|_| start_ms + if has_offsets { rng.random_range(0..3) * 5_000 } else { 0 });
+            concurrent.push(GeneratedSenders { job: job.clone(), difference, metric_type, starts_ms });
+
+            if index < VERSIONED_DIFFERENCES {
+                let starts_ms =
+                    [0, 1, 2].map(|sender| start_ms + sender * POINTS_PER_SENDER as i64 * INTERVAL_MS);
+                let versions =
+                    GeneratedSenders { job: format!("{job} in turn"), difference, metric_type, starts_ms };
+                for request in versions.requests(rng, &[0, 1, 2, 3, 4, 5]) {
+                    export(&server.client(), &request).await?;
+                }
+                versions.check(&server.client(), false).await?;
+            }
+        }
+    }
+
+    // The senders must keep their series, although another one may be the first after the restart.
+    for steps in [[0, 1], [2, 3], [4, 5]] {
+        if steps[0] == 4 {
+            server.kill().await?;
+            server.restart().await?;
+        }
+        for senders in &concurrent {
+            for request in senders.requests(rng, &steps) {
+                export(&server.client(), &request).await?;
+            }
+        }
+    }
+    for senders in &concurrent {
+        senders.check(&server.client(), true).await?;
     }
     Ok(())
 }
@@ -136,29 +222,29 @@ async fn restore_copy(source: &SingleProcess, flags: &[String]) -> Result<Single
 #[tokio::test(flavor = "multi_thread")]
 async fn new_cluster_and_its_restore_separate_the_pods() -> Result<()> {
     let mut server = SingleProcess::start(BINARY).await?;
-    assert_eq!(count_series(&server, "created").await?, (2.0, 0));
+    assert_eq!(count_instances(&server, "created").await?, 2.0);
 
     server.kill().await?;
     server.restart().await?;
-    assert_eq!(count_series(&server, "restarted").await?, (2.0, 0));
-    assert_eq!(count_series(&restore_copy(&server, &[]).await?, "restored").await?, (2.0, 0));
+    assert_eq!(count_instances(&server, "restarted").await?, 2.0);
+    assert_eq!(count_instances(&restore_copy(&server, &[]).await?, "restored").await?, 2.0);
     Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn upgraded_cluster_and_its_restore_keep_their_labels_and_reject_collisions() -> Result<()> {
+async fn upgraded_cluster_and_its_restore_derive_no_instance() -> Result<()> {
     let dir = tempfile::tempdir()?;
     let config = dir.path().join("tricord.yaml");
     let archive = archive_path(LAST_FORMAT_WITHOUT_DERIVATION);
     let (mut server, _) = start_from_archive(&archive, &config).await?;
 
-    assert_eq!(count_series(&server, "upgraded").await?, (1.0, 1));
+    assert_eq!(count_instances(&server, "upgraded").await?, 0.0);
 
     let restored = restore_copy(&server, &[format!("--config={}", config.display())]).await?;
-    assert_eq!(count_series(&restored, "restored").await?, (1.0, 1));
+    assert_eq!(count_instances(&restored, "restored").await?, 0.0);
 
     server.kill().await?;
     server.restart_with(&["--ingester-otlp-derive-instance=always"]).await?;
-    assert_eq!(count_series(&server, "opted_in").await?, (2.0, 0));
+    assert_eq!(count_instances(&server, "opted_in").await?, 2.0);
     Ok(())
 }

@@ -208,7 +208,7 @@ pub(super) async fn write_converted(
     reservation.grow(size)?;
     let decode = move |reservation: &mut InFlightReservation, routing: RoutingContext<'_>| {
         // The messages of one agent have different resource attributes.
-        routing.router.ignore_origins();
+        routing.router.ignore_resource_origins();
         decode_protobuf(signal, &body, decoded_limit, reservation, routing).map(|()| size)
     };
     pipeline::write(metrics_guard, tenant, size, reservation, decode).await

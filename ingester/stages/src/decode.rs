@@ -41,8 +41,8 @@ pub trait SeriesSink {
     /// belongs to a data point that another series represents, so rejecting it does not count as a rejected
     /// data point.
     fn set_auxiliary(&mut self, _is_auxiliary: bool) {}
-    /// Sets the [origin](tricord_model::BatchView::origins) of the following series.
-    fn set_origin(&mut self, _origin: u64) {}
+    /// Sets the origin of the following series.
+    fn set_origin(&mut self, _origin: tricord_model::Origin) {}
     /// Adds the metadata of a metric family.
     fn push_metadata(&mut self, family: String, metadata: MetricMetadata);
     /// Returns the counters for invalid data.

@@ -238,7 +238,7 @@ impl SeriesSink for CachingRouter<'_> {
         self.router.set_auxiliary(is_auxiliary);
     }
 
-    fn set_origin(&mut self, origin: u64) {
+    fn set_origin(&mut self, origin: tricord_model::Origin) {
         self.router.set_origin(origin);
     }
 

@@ -15,8 +15,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tricord_model::{
-    BatchWriter, Exemplar, MetricMetadata, NO_ORIGIN, Sample, SampleValue, SeriesData, ShardId, SpanRecord,
-    Tenant,
+    BatchWriter, Exemplar, MetricMetadata, Origin, OriginWriter, Sample, SampleValue, SeriesData, ShardId,
+    SpanRecord, Tenant,
 };
 use tricord_relabel::WriteRules;
 use tricord_routing::ShardResolver;
@@ -48,7 +48,7 @@ pub struct ShardBatch {
     /// points. See [`SeriesSink::set_auxiliary`].
     pub(crate) auxiliary_series: Vec<u32>,
     /// See [`tricord_model::BatchView::origins`].
-    pub origins: Vec<u64>,
+    pub origins: Bytes,
     /// Number of log records.
     pub records: u64,
     /// Number of profiles.
@@ -119,8 +119,9 @@ pub struct ShardRouter {
     last_builder: usize,
     /// Whether the next series is auxiliary, so that its samples do not count as data points.
     is_auxiliary: bool,
-    /// The origin of the next series, or `None` if origins are ignored.
-    origin: Option<u64>,
+    /// The origin of the next series.
+    origin: Origin,
+    ignores_resource_origins: bool,
     metadata: Vec<(String, MetricMetadata)>,
     chunks: logs::ChunkBuilders,
     /// Set if high-volume log streams are spread over several shards.
@@ -140,7 +141,7 @@ struct ShardBatchBuilder {
     /// Number of series in the batch.
     series: u32,
     auxiliary_series: Vec<u32>,
-    origins: Vec<u64>,
+    origins: OriginWriter,
     records: u64,
     profiles: u64,
     /// Number of this shard's finished batches, which is also the round of the current batch.
@@ -154,7 +155,7 @@ impl ShardBatchBuilder {
             shard: self.shard,
             batch: std::mem::take(&mut self.batch).finish().into(),
             auxiliary_series: std::mem::take(&mut self.auxiliary_series),
-            origins: std::mem::take(&mut self.origins),
+            origins: std::mem::take(&mut self.origins).finish().into(),
             records: std::mem::take(&mut self.records),
             profiles: std::mem::take(&mut self.profiles),
             series: std::mem::take(&mut self.series),
@@ -178,7 +179,8 @@ impl ShardRouter {
             builder_by_shard: BTreeMap::new(),
             last_builder: 0,
             is_auxiliary: false,
-            origin: Some(NO_ORIGIN),
+            origin: Origin::NONE,
+            ignores_resource_origins: false,
             metadata: Vec::new(),
             chunks: logs::ChunkBuilders::default(),
             spreader: None,
@@ -219,9 +221,9 @@ impl ShardRouter {
         self.write_rules.as_ref().map(|request| request.rules.clone())
     }
 
-    /// Sends all series without an origin, so that they never collide.
-    pub fn ignore_origins(&mut self) {
-        self.origin = None;
+    /// Treats all resources as equal, so that series collide only because of their scopes, metrics and attributes.
+    pub fn ignore_resource_origins(&mut self) {
+        self.ignores_resource_origins = true;
     }
 
     /// Discards the series and metadata that have been added.
@@ -291,7 +293,7 @@ impl ShardRouter {
                     batch,
                     series: 0,
                     auxiliary_series: Vec::new(),
-                    origins: Vec::new(),
+                    origins: OriginWriter::default(),
                     records: 0,
                     profiles: 0,
                     finished_batches: 0,
@@ -322,10 +324,7 @@ impl ShardRouter {
         if self.is_auxiliary {
             builder.auxiliary_series.push(builder.series);
         }
-        if let Some(origin) = self.origin.filter(|origin| *origin != NO_ORIGIN && !is_rewritten_delta) {
-            builder.origins.resize(builder.series as usize, NO_ORIGIN);
-            builder.origins.push(origin);
-        }
+        builder.origins.push(builder.series, if is_rewritten_delta { Origin::NONE } else { self.origin });
         builder.series += 1;
         &mut builder.batch
     }
@@ -407,8 +406,8 @@ impl SeriesSink for ShardRouter {
         self.is_auxiliary = is_auxiliary;
     }
 
-    fn set_origin(&mut self, origin: u64) {
-        self.origin = self.origin.and(Some(origin));
+    fn set_origin(&mut self, origin: Origin) {
+        self.origin = if self.ignores_resource_origins { Origin { resource: 0, ..origin } } else { origin };
     }
 
     fn push_metadata(&mut self, family: String, metadata: MetricMetadata) {
@@ -527,13 +526,15 @@ mod tests {
         let rules = RequestRules::for_test(1, "[{action: labeldrop, regex: pod}]");
         let mut router = ShardRouter::new(Tenant::default(), 1, TenantLimits::default(), 1 << 20)
             .with_write_rules(Some(rules));
-        router.set_origin(7);
+        let origin = Origin { resource: 7, names: 8, details: 9 };
+        router.set_origin(origin);
 
         for (name, label, delta) in [("a", "pod", true), ("b", "pod", false), ("c", "zone", true)] {
             let data = SeriesData { samples: &[Sample::float(1, 1.0)], exemplars: &[], delta };
             router.add_series(&[("__name__", name), (label, "x")], &data);
         }
-        assert_eq!(router.finish().rounds[0][0].origins, [NO_ORIGIN, 7, 7]);
+        let origins: Vec<_> = Origin::decode_all(&router.finish().rounds[0][0].origins).take(3).collect();
+        assert_eq!(origins, [Origin::NONE, origin, origin]);
     }
 
     #[test]

@@ -2,7 +2,7 @@
 //! metric types.
 //!
 //! The translation follows that of Prometheus, so that the same dashboards work with both. Different inputs can
-//! therefore get the same labels. Each series is sent with its `origin`, by which the shard's primary rejects collisions.
+//! therefore get the same labels. Each series is sent with its `origin`, by which the shard's primary separates them.
 
 mod histogram;
 mod instance;

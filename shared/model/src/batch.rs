@@ -6,6 +6,7 @@
 //! before. If the data node does not recognize a fingerprint, it rejects the batch and the ingester resends
 //! it with labels.
 
+mod origin;
 mod view;
 mod writer;
 
@@ -15,11 +16,9 @@ use crate::codec::{CodecError, Writer};
 use crate::span_codec::SpansEncoder;
 use crate::{Exemplar, Labels, MetricMetadata, Sample, SpanRecord};
 
+pub use origin::{COLLISION_LABEL, Origin, OriginWriter};
 pub use view::{BatchView, LabelsView, PlainSamples, SamplesView, SeriesView};
 pub use writer::{BatchWriter, SeriesData};
-
-/// The [origin](BatchView::origins) of a series that is not checked for collisions.
-pub const NO_ORIGIN: u64 = 0;
 
 /// The samples of one series in a request.
 #[derive(Clone, Debug, Default, PartialEq)]

@@ -55,8 +55,8 @@ mod units;
 mod wire_labels;
 
 pub use batch::{
-    Batch, BatchView, BatchWriter, IdempotencyKeys, LabelsView, NO_ORIGIN, PlainSamples, SamplesView,
-    SeriesBatch, SeriesData, SeriesView, decode_spans_batch, write_spans_batch,
+    Batch, BatchView, BatchWriter, COLLISION_LABEL, IdempotencyKeys, LabelsView, Origin, OriginWriter,
+    PlainSamples, SamplesView, SeriesBatch, SeriesData, SeriesView, decode_spans_batch, write_spans_batch,
 };
 pub use credentials::{Permission, SignInRequirement, TokenCredential, TokenCredentials};
 pub use deletion::{DeletionSpec, RecordedDeletion};

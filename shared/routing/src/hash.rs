@@ -4,16 +4,16 @@
 //! bytes, little-endian) followed by its bytes:
 //!
 //! - A series with non-empty `job` and `instance`: the byte `1`, the tenant, the job and the instance.
-//! - Any other series: the byte `2`, the tenant, and the name and value of every label except `__name__` and
-//!   `le`, sorted by name.
+//! - Any other series: the byte `2`, the tenant, and the name and value of every label except `__name__`, `le`
+//!   and `otel_collision`, sorted by name.
 //! - A span: the byte `3`, the tenant and the 16 bytes of the trace ID.
 //! - A profile: the byte `4`, the tenant and `service_name`. [`profile_shard`] adds an offset to the shard.
 //!
 //! The shard is the hash modulo the number of shards. A target's series are therefore stored together, and
-//! two series that differ only in `__name__` or `le` are always on the same shard. The query planner relies
-//! on this.
+//! two series that differ only in the three excepted labels are always on the same shard. The query planner
+//! relies on this, and so does the separation of colliding OTLP inputs.
 
-use tricord_model::{Labels, METRIC_NAME, ShardId, Tenant, TraceId};
+use tricord_model::{COLLISION_LABEL, Labels, METRIC_NAME, ShardId, Tenant, TraceId};
 use xxhash_rust::xxh3::Xxh3;
 
 /// The number of adjacent shards that store the profiles of one service.
@@ -78,7 +78,8 @@ fn shard_of_pairs(
         return target_shard(tenant, job, instance, shards);
     }
     let mut hasher = ShardHasher::new(2, tenant);
-    for (name, value) in pairs.iter().filter(|(name, _)| *name != METRIC_NAME && *name != "le") {
+    for (name, value) in pairs.iter().filter(|(name, _)| ![METRIC_NAME, "le", COLLISION_LABEL].contains(name))
+    {
         hasher.write_field(name.as_bytes());
         hasher.write_field(value.as_bytes());
     }
@@ -189,13 +190,13 @@ mod tests {
     }
 
     #[test]
-    fn name_and_le_do_not_affect_shard() {
+    fn name_le_and_collision_label_do_not_affect_shard() {
         let shard_for = |pairs: &[(&str, &str)]| {
             series_shard(&Tenant::default(), &Labels::from_pairs(pairs.iter().copied()), 64)
         };
         assert_eq!(
             shard_for(&[("__name__", "a_bucket"), ("le", "1"), ("x", "y")]),
-            shard_for(&[("__name__", "a_sum"), ("x", "y")])
+            shard_for(&[("__name__", "a_sum"), (COLLISION_LABEL, "1"), ("x", "y")])
         );
         let target = [("job", "j"), ("instance", "i")];
         assert_eq!(

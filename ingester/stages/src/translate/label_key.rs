@@ -8,6 +8,8 @@ use std::io::Write as _;
 
 use tricord_model::protobuf::{ProtoFields, WireValue, parse_short_key_value};
 
+use super::names::is_valid_label_name;
+use super::origin::hash_changed_key;
 use super::{TranslationStrategy, label_name};
 use crate::decode::wire_labels::push_label_bytes;
 
@@ -18,6 +20,8 @@ pub(super) struct NumberPoint {
     pub(super) time_ns: u64,
     pub(super) flags: u32,
     pub(super) value: f64,
+    /// Equals the result of `origin::hash_lost_attributes`.
+    pub(super) lost_attributes: u32,
 }
 
 impl NumberPoint {
@@ -33,7 +37,10 @@ impl NumberPoint {
         let mut message = ProtoFields(bytes);
         while let Some((number, field)) = message.try_next().ok()? {
             match (number, field) {
-                (7, WireValue::Bytes(attribute)) => push_attribute(attribute, strategy, cache_key)?,
+                (7, WireValue::Bytes(attribute)) => {
+                    let key_hash = push_attribute(attribute, strategy, cache_key)?;
+                    point.lost_attributes = point.lost_attributes.wrapping_add(key_hash);
+                }
                 (2, WireValue::Fixed64(ns)) => point.start_ns = ns,
                 (3, WireValue::Fixed64(ns)) => point.time_ns = ns,
                 (4, WireValue::Fixed64(bits)) => point.value = f64::from_bits(bits),
@@ -47,10 +54,10 @@ impl NumberPoint {
     }
 }
 
-/// Appends an encoded attribute to `cache_key` as a label. Returns `None` if the fast path does not support
-/// it.
+/// Appends an encoded attribute to `cache_key` as a label. Returns the hash of its key if translation changes
+/// it, or else 0. Returns `None` if the fast path does not support the attribute.
 #[inline]
-fn push_attribute(bytes: &[u8], strategy: TranslationStrategy, cache_key: &mut Vec<u8>) -> Option<()> {
+fn push_attribute(bytes: &[u8], strategy: TranslationStrategy, cache_key: &mut Vec<u8>) -> Option<u32> {
     let (key, any_value) = parse_short_key_value(bytes)?;
 
     let mut digits = [0; 20];
@@ -62,13 +69,14 @@ fn push_attribute(bytes: &[u8], strategy: TranslationStrategy, cache_key: &mut V
         _ => return None,
     };
 
-    let pushed = if is_valid_label_name(key) || !strategy.escapes_names() {
+    let is_valid = is_valid_label_name(key);
+    let pushed = if is_valid || !strategy.escapes_names() {
         push_label_bytes(key, value, cache_key)
     } else {
         let name = label_name(std::str::from_utf8(key).ok()?, strategy);
         push_label_bytes(name.as_bytes(), value, cache_key)
     };
-    pushed.then_some(())
+    pushed.then(|| if is_valid || value.is_empty() { 0 } else { hash_changed_key(key) })
 }
 
 /// Formats an encoded `AnyValue` into `digits`. Returns `None` unless its only field is an integer.
@@ -82,11 +90,4 @@ fn format_integer<'d>(any_value: &[u8], digits: &'d mut [u8; 20]) -> Option<&'d 
     write!(unwritten, "{}", integer as i64).ok()?;
     let len = 20 - unwritten.len();
     digits.get(..len)
-}
-
-/// Returns whether an attribute key is a valid label name without translation.
-#[inline]
-fn is_valid_label_name(key: &[u8]) -> bool {
-    key.first().is_some_and(u8::is_ascii_alphabetic)
-        && key.iter().all(|byte| byte.is_ascii_alphanumeric() || *byte == b'_')
 }

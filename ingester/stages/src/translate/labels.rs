@@ -88,9 +88,13 @@ impl<'a> LabelPairs<'a> {
         Ok(pairs)
     }
 
+    pub(super) fn get(&self, name: &str) -> Option<&str> {
+        self.find(name).ok().map(|index| &*self.0[index].1)
+    }
+
     /// Returns whether the label exists and has a non-empty value.
     pub(super) fn contains(&self, name: &str) -> bool {
-        self.find(name).is_ok_and(|index| !self.0[index].1.is_empty())
+        self.get(name).is_some_and(|value| !value.is_empty())
     }
 
     fn find(&self, name: &str) -> Result<usize, usize> {

@@ -10,12 +10,12 @@ use opentelemetry_proto::tonic::metrics::v1::{
     ResourceMetrics, ScopeMetrics, SummaryDataPoint, metric::Data, number_data_point,
 };
 use tricord_model::{
-    Exemplar, FloatHistogram, MetricKind, MetricMetadata, NO_ORIGIN, STALE_NAN, Sample, SampleValue,
+    Exemplar, FloatHistogram, MetricKind, MetricMetadata, Origin, STALE_NAN, Sample, SampleValue,
     SeriesBatch, SeriesData, SlowPath,
 };
 
 use super::labels::{LabelPairs, attribute_to_string, scope_labels};
-use super::origin::{hash_scope, hash_texts};
+use super::origin::{hash_lost_attributes, metric_origin, scope_origin};
 use super::target::{ResourceTarget, TARGET_INFO};
 use super::{SuffixKind, TranslationConfig, histogram, metric_name, unit_name};
 use crate::decode::labels::truncate_for_message;
@@ -36,8 +36,8 @@ pub(super) struct MetricTranslator<'a> {
     pub(super) budget: &'a mut DecodeBudget,
     pub(super) sink: &'a mut dyn SeriesSink,
     seen_families: HashSet<String>,
-    /// The hash of the current resource and scope.
-    scope_origin: u64,
+    /// The origin of the current resource and scope.
+    scope_origin: Origin,
     /// Reusable buffer for the label cache key of a series.
     cache_key: Vec<u8>,
 }
@@ -61,6 +61,14 @@ pub(super) struct MetricFamily<'a> {
     pub(super) is_delta: bool,
     /// Whether the start times of the data points are meaningful and should be stored.
     pub(super) has_start_time: bool,
+    origin: Origin,
+}
+
+impl MetricFamily<'_> {
+    /// Returns the origin of a data point, given the result of [`hash_lost_attributes`].
+    pub(super) fn point_origin(&self, lost_attributes: u32) -> Origin {
+        Origin { names: self.origin.names.wrapping_add(lost_attributes), ..self.origin }
+    }
 }
 
 /// The fields that all data point types have.
@@ -116,7 +124,7 @@ impl<'a> MetricTranslator<'a> {
             budget,
             sink,
             seen_families: HashSet::default(),
-            scope_origin: 0,
+            scope_origin: Origin::NONE,
             cache_key: Vec::new(),
         }
     }
@@ -164,7 +172,7 @@ impl MetricTranslator<'_> {
         schema_url: &'s str,
         target: &ResourceTarget<'_>,
     ) -> LabelPairs<'s> {
-        self.scope_origin = hash_scope(target.origin, scope);
+        self.scope_origin = scope_origin(target.origin, scope);
         match self.translation.promote_scope_metadata {
             true => scope_labels(scope, schema_url, self.translation.strategy),
             false => LabelPairs::default(),
@@ -183,7 +191,7 @@ impl MetricTranslator<'_> {
                 MetricMetadata { kind, help, ..MetricMetadata::default() },
             );
         }
-        self.sink.set_origin(NO_ORIGIN);
+        self.sink.set_origin(Origin::NONE);
         target.write_info(self.sink);
         Ok(())
     }
@@ -238,8 +246,8 @@ impl MetricTranslator<'_> {
         }
     }
 
-    /// Translates a metric's name, sets the sink's origin and writes the metadata, once per family. Returns `None`
-    /// if the whole metric is rejected.
+    /// Translates a metric's name and writes the metadata, once per family. Returns `None` if the whole metric
+    /// is rejected.
     pub(super) fn register_family<'f>(
         &mut self,
         descriptor: &MetricDescriptor<'_>,
@@ -277,14 +285,14 @@ impl MetricTranslator<'_> {
         }
 
         // A gauge and a non-monotonic sum have the same `kind`.
-        let metric_type = (u64::from(is_delta) << 16) | ((kind as u64) << 8) | descriptor.suffix_kind as u64;
-        self.sink.set_origin(hash_texts(self.scope_origin ^ metric_type, [descriptor.name, unit]));
+        let metric_type = (u32::from(is_delta) << 16) | ((kind as u32) << 8) | descriptor.suffix_kind as u32;
 
         Ok(Some(MetricFamily {
             name,
             scope,
             is_delta,
             has_start_time: kind != MetricKind::Gauge || is_delta,
+            origin: metric_origin(self.scope_origin, descriptor.name, unit, metric_type),
         }))
     }
 
@@ -462,6 +470,7 @@ impl MetricTranslator<'_> {
         target.observe_timestamp(t_ms);
         let target = &*target;
         target.merge_resource_labels(&mut pairs, family.scope);
+        self.sink.set_origin(family.point_origin(hash_lost_attributes(point.attributes, &pairs)));
 
         // The caller's key is unusable if it repeats a name, for example because an attribute is called `job`.
         let point_key = point.cache_key.filter(|key| {

@@ -81,9 +81,7 @@ pub fn metric_name(name: &str, unit: &str, suffix_kind: SuffixKind, strategy: Tr
 /// Returns the label name for an OTLP attribute key, or an empty string if the key cannot be translated.
 #[must_use]
 pub fn label_name(name: &str, strategy: TranslationStrategy) -> Cow<'_, str> {
-    let is_valid = name.starts_with(|c: char| c.is_ascii_alphabetic())
-        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
-    if !strategy.escapes_names() || is_valid {
+    if !strategy.escapes_names() || is_valid_label_name(name.as_bytes()) {
         return Cow::Borrowed(if has_only_underscores(name) { "" } else { name });
     }
     let escaped: String = name.chars().map(|c| if c.is_ascii_alphanumeric() { c } else { '_' }).collect();
@@ -96,6 +94,13 @@ pub fn label_name(name: &str, strategy: TranslationStrategy) -> Cow<'_, str> {
     } else {
         escaped.into()
     }
+}
+
+/// Returns whether an attribute key is a valid label name without translation.
+#[inline]
+pub(super) fn is_valid_label_name(key: &[u8]) -> bool {
+    key.first().is_some_and(u8::is_ascii_alphabetic)
+        && key.iter().all(|byte| byte.is_ascii_alphanumeric() || *byte == b'_')
 }
 
 /// Returns the unit for metric metadata, with known UCUM codes spelled out.

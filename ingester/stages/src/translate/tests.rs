@@ -263,6 +263,8 @@ proptest! {
         for _ in 0..3 {
             let cached = route_with_cache(&cache, &bytes, &translation).unwrap();
             prop_assert_eq!(format_batches(&cached), format_batches(&fresh));
+            let origins = |routed: &RoutedRequest| -> Vec<_> { routed.rounds.iter().flatten().map(|batch| batch.origins.clone()).collect() };
+            prop_assert_eq!(origins(&cached), origins(&fresh));
             prop_assert_eq!((cached.items, &cached.invalid, &cached.over_limit), (fresh.items, &fresh.invalid, &fresh.over_limit));
         }
     }

@@ -275,6 +275,7 @@ impl MetricsWalker<'_> {
         };
         let data = SeriesData { samples: &[sample], exemplars: &[], delta: family.is_delta };
 
+        self.translator.sink.set_origin(family.point_origin(point.lost_attributes));
         if !self.translator.sink.try_push_cached(&self.cache_key, &data) {
             return self.write_point_with_prost(bytes, family, target, true);
         }

@@ -151,6 +151,16 @@ fn padding_timestamps(last_ms: i64, now_ms: i64, period_ms: u64) -> impl Iterato
         .map(periods_ago)
 }
 
+/// Returns the sample that a new total had at its start time, or `None` if that time is unknown.
+pub(crate) fn zero_before(first: &Sample) -> Option<Sample> {
+    let Sample { t_ms, start_ms, value } = first;
+    (1..*t_ms).contains(start_ms).then(|| Sample {
+        t_ms: *start_ms,
+        start_ms: *start_ms,
+        value: zero_like(value),
+    })
+}
+
 /// Returns a zero of the same type and bucket layout as `value`.
 fn zero_like(value: &SampleValue) -> SampleValue {
     match value {

@@ -1,53 +1,127 @@
 //! Detects different OTLP resources, scopes or metrics that write to the same series.
 //!
-//! The ingester sends each data point with its [origin](tricord_model::BatchView::origins). One origin may follow
-//! another, as when a service restarts with a new version, but their time ranges must not overlap. A rejected origin
-//! takes the series over after the other one has ended. The check runs on the primary, because only the primary sees the
-//! writes of all ingesters. Its state is neither stored nor replicated.
+//! The ingester sends each data point with its [`Origin`]. One origin may follow another, as when a service restarts
+//! with a new version, but they must not be active at the same time. The check runs on the primary, because only the
+//! primary sees the writes of all ingesters. Its state is neither stored nor replicated.
 
 use smallvec::SmallVec;
+use tricord_model::{Origin, SeriesView};
 
 /// An origin without data points for this long is forgotten. Like all durations here, this is sample time.
 const ORIGIN_TTL_MS: i64 = 3 * 3_600_000;
-/// The shortest silence after which an origin has ended. Collectors delay points, because they send them in batches.
-const MIN_TIMEOUT_MS: i64 = 60_000;
-/// The assumed export interval of an origin, if no origin of the series has sent two points.
-const DEFAULT_INTERVAL_MS: i64 = 120_000;
 /// The times within one export differ by less than this. A sender reads its clock for each metric.
 const EXPORT_DURATION_MS: i64 = 1000;
-const MAX_ORIGINS_PER_SERIES: usize = 8;
+/// The assumed export interval, if neither of two origins has sent two points.
+const DEFAULT_INTERVAL_MS: i64 = 10_000;
+/// An origin that reports less often is assumed to report only on events.
+const MAX_INTERVAL_MS: i64 = 120_000;
+/// Start times this close are equal. A host's boot time varies by a second between readings.
+const START_TOLERANCE_MS: u64 = 2000;
+const MAX_RANGES_PER_SERIES: usize = 8;
 const SLOTS_PER_PAGE: usize = 64;
 
-/// The times of one origin's data points in a series. The accepted ranges of a series never overlap.
+/// Consecutive data points of one origin in a series.
 #[derive(Clone, Copy)]
-struct OriginRange {
-    origin: u64,
-    /// The exclusive start of the range.
-    after_ms: i64,
-    /// The newest accepted point, or `i64::MIN` if all were rejected.
-    accepted_ms: i64,
-    /// The newest point, even if it was rejected.
-    seen_ms: i64,
-    /// The time between the two newest points, or 0 if there is only one.
-    interval_ms: i64,
+pub(crate) struct OriginRange {
+    pub(crate) origin: Origin,
+    first_ms: i64,
+    last_ms: i64,
+    /// The start time of the last point, or 0 if it is unknown.
+    start_ms: i64,
+    /// The shortest known time between two points, or 0 if there is only one.
+    interval_ms: u32,
+    is_delta: bool,
 }
 
 impl OriginRange {
-    /// Returns whether the origin has missed two exports between `last_ms` and `t_ms`.
-    fn has_ended(&self, last_ms: i64, t_ms: i64, default_interval_ms: i64) -> bool {
-        let interval_ms = if self.interval_ms > 0 { self.interval_ms } else { default_interval_ms };
-        t_ms.saturating_sub(last_ms) > MIN_TIMEOUT_MS.max(interval_ms.saturating_mul(5) / 2)
+    /// Returns the range of the data point in `view`, or `None` if it has no origin or no sample.
+    #[inline]
+    pub(crate) fn from_point(origin: Origin, view: &SeriesView<'_>) -> Option<Self> {
+        if origin == Origin::NONE {
+            return None;
+        }
+        let sample = view.samples().iter().next()?;
+        Some(Self::new(origin, sample.t_ms, sample.start_ms, view.is_delta()))
+    }
+
+    fn new(origin: Origin, t_ms: i64, start_ms: i64, is_delta: bool) -> Self {
+        // Some senders give a point its own time as the start, which says nothing about the sender's lifetime.
+        let start_ms = if start_ms < t_ms { start_ms } else { 0 };
+        Self { origin, first_ms: t_ms, last_ms: t_ms, start_ms, interval_ms: 0, is_delta }
+    }
+
+    /// Returns the time of the last point.
+    pub(crate) fn last_ms(&self) -> i64 {
+        self.last_ms
+    }
+
+    fn contains(&self, point: &Self) -> bool {
+        self.origin == point.origin && (self.first_ms..=self.last_ms).contains(&point.last_ms)
+    }
+
+    fn interval_ms(&self) -> Option<i64> {
+        (self.interval_ms > 0).then_some(self.interval_ms.into())
     }
 
     #[inline]
-    fn observe(&mut self, t_ms: i64) {
-        if t_ms > self.seen_ms {
-            self.interval_ms = t_ms.saturating_sub(self.seen_ms);
-            self.seen_ms = t_ms;
+    fn add(&mut self, point: &Self) {
+        let t_ms = point.last_ms;
+        for distance_ms in [t_ms.abs_diff(self.first_ms), t_ms.abs_diff(self.last_ms)] {
+            let distance_ms = u32::try_from(distance_ms).unwrap_or(u32::MAX);
+            if distance_ms > 0 && (self.interval_ms == 0 || distance_ms < self.interval_ms) {
+                self.interval_ms = distance_ms;
+            }
         }
+
+        self.first_ms = self.first_ms.min(t_ms);
+        if t_ms > self.last_ms {
+            self.last_ms = t_ms;
+            self.start_ms = point.start_ms;
+        }
+    }
+
+    /// Returns whether this range's origin can have replaced that of `earlier`, which is a different one.
+    fn can_follow(&self, earlier: &Self) -> bool {
+        let gap_ms = self.first_ms.saturating_sub(earlier.last_ms);
+        let has_restarted = self.start_ms != 0 && self.start_ms >= earlier.last_ms;
+        let is_same_resource = self.origin.resource == earlier.origin.resource;
+
+        if gap_ms <= 0 {
+            return false;
+        }
+        if is_same_resource && self.origin.names != earlier.origin.names {
+            // Every delta point has a new start time, so it does not show that the metric was renamed.
+            return has_restarted && !self.is_delta;
+        }
+        if has_restarted {
+            return true;
+        }
+        if self.start_ms != 0
+            && earlier.start_ms != 0
+            && self.start_ms.abs_diff(earlier.start_ms) > START_TOLERANCE_MS
+        {
+            return false;
+        }
+        if is_same_resource {
+            return gap_ms >= EXPORT_DURATION_MS;
+        }
+
+        // A successor first exports one interval after its start, when its predecessor's next point is due.
+        let interval_ms = earlier.interval_ms().or(self.interval_ms()).unwrap_or(DEFAULT_INTERVAL_MS);
+        gap_ms >= interval_ms.clamp(EXPORT_DURATION_MS, MAX_INTERVAL_MS) * 9 / 10
+    }
+
+    /// Returns whether the origin was inactive between `earlier` and this range, as before a rollback. A delta sender is
+    /// also silent while it has nothing to report.
+    fn can_resume(&self, earlier: &Self) -> bool {
+        let gap_ms = self.first_ms.saturating_sub(earlier.last_ms);
+        let interval_ms = earlier.interval_ms().or(self.interval_ms());
+        let has_missed_export = interval_ms.is_some_and(|interval_ms| gap_ms > interval_ms * 3 / 2);
+        !self.is_delta && (has_missed_export || (self.start_ms != 0 && self.start_ms > earlier.last_ms))
     }
 }
 
+/// Sorted by time. The ranges never overlap.
 type OriginRanges = SmallVec<[OriginRange; 1]>;
 
 /// The recent origins of a shard's series, by registry slot.
@@ -59,9 +133,26 @@ pub(crate) struct SeriesOrigins {
 }
 
 impl SeriesOrigins {
-    /// Records a data point, and returns whether it may be written. `start_ms` is 0 if the point has no start time.
+    fn ranges_mut(&mut self, slot: u32) -> Option<&mut OriginRanges> {
+        self.pages.get_mut(slot as usize / SLOTS_PER_PAGE)?.get_mut(slot as usize % SLOTS_PER_PAGE)
+    }
+
+    /// Records `point` and returns `true` if its origin is the latest of the series, or had the series at that time.
     #[inline]
-    pub(crate) fn admit(&mut self, slot: u32, origin: u64, t_ms: i64, start_ms: i64) -> bool {
+    pub(crate) fn try_continue(&mut self, slot: u32, point: &OriginRange) -> bool {
+        let Some(ranges) = self.ranges_mut(slot) else { return false };
+        let own = match ranges.as_mut_slice() {
+            [.., last] if last.origin == point.origin && last.first_ms <= point.last_ms => Some(last),
+            ranges => ranges.iter_mut().find(|range| range.contains(point)),
+        };
+        own.map(|own| own.add(point)).is_some()
+    }
+
+    /// Records a point for which [`Self::try_continue`] has failed.
+    ///
+    /// # Errors
+    /// Returns the origin with which the point collides, and records nothing.
+    pub(crate) fn admit(&mut self, slot: u32, point: &OriginRange) -> Result<(), Origin> {
         let page_index = slot as usize / SLOTS_PER_PAGE;
         if self.pages.len() <= page_index {
             self.pages.resize_with(page_index + 1, Vec::new);
@@ -73,27 +164,17 @@ impl SeriesOrigins {
         }
 
         let ranges = &mut page[slot as usize % SLOTS_PER_PAGE];
-        // Almost always, the only origin of a series sends its next point.
-        if let [own] = ranges.as_mut_slice()
-            && own.origin == origin
-            && t_ms > own.accepted_ms
-        {
-            own.observe(t_ms);
-            own.accepted_ms = t_ms;
-            return true;
-        }
-
         self.bytes -= heap_bytes(ranges);
-        let is_admitted = admit_point(ranges, origin, t_ms, start_ms);
+        ranges.retain(|range| range.last_ms >= point.last_ms.saturating_sub(ORIGIN_TTL_MS));
+        let result = insert_point(ranges, point);
         self.bytes += heap_bytes(ranges);
-        is_admitted
+        result
     }
 
     /// Forgets the origins of a slot, so that it can be reused.
     pub(crate) fn remove(&mut self, slot: u32) {
-        let page = self.pages.get_mut(slot as usize / SLOTS_PER_PAGE);
-        if let Some(ranges) = page.and_then(|page| page.get_mut(slot as usize % SLOTS_PER_PAGE)) {
-            self.bytes -= heap_bytes(&std::mem::take(ranges));
+        if let Some(ranges) = self.ranges_mut(slot).map(std::mem::take) {
+            self.bytes -= heap_bytes(&ranges);
         }
     }
 
@@ -107,133 +188,99 @@ fn heap_bytes(ranges: &OriginRanges) -> usize {
     if ranges.spilled() { ranges.capacity() * size_of::<OriginRange>() } else { 0 }
 }
 
-fn admit_point(ranges: &mut OriginRanges, origin: u64, t_ms: i64, start_ms: i64) -> bool {
-    let expired_ms = t_ms.saturating_sub(ORIGIN_TTL_MS);
-    if ranges.iter().any(|range| range.seen_ms < expired_ms) {
-        ranges.retain(|range| range.seen_ms >= expired_ms);
-        ranges.shrink_to_fit();
+fn insert_point(ranges: &mut OriginRanges, point: &OriginRange) -> Result<(), Origin> {
+    let index = ranges.partition_point(|range| range.first_ms <= point.first_ms);
+    let (earlier, later) = ranges.split_at(index);
+    let is_own = |range: &&OriginRange| range.origin == point.origin;
+
+    let previous = earlier.last().filter(|range| !is_own(range));
+    let next = later.first().filter(|range| !is_own(range));
+    let overlapping = previous
+        .filter(|previous| !point.can_follow(previous))
+        .or_else(|| next.filter(|next| !next.can_follow(point)));
+    if let Some(other) = overlapping {
+        return Err(other.origin);
     }
 
-    // A start time shows that a sender which restarts quickly does not overlap its predecessor.
-    let start_ms = Some(start_ms).filter(|start_ms| *start_ms != 0 && *start_ms <= t_ms);
-    let started_after_ms = start_ms.map_or(i64::MIN, |start_ms| start_ms.min(t_ms.saturating_sub(1)));
-    let point_after_ms = t_ms.saturating_sub(EXPORT_DURATION_MS).max(started_after_ms);
-    let new = OriginRange {
-        origin,
-        after_ms: point_after_ms,
-        accepted_ms: i64::MIN,
-        seen_ms: t_ms,
-        interval_ms: 0,
-    };
-
-    let known_index = ranges.iter().position(|range| range.origin == origin);
-    let mut own = known_index.map_or(new, |index| ranges[index]);
-    // An origin that returns, as after a rollback, did not write in the meantime.
-    // Some senders give every point its own time as the start, which therefore shows no restart.
-    let has_restarted = match start_ms.filter(|start_ms| *start_ms < t_ms) {
-        Some(start_ms) => start_ms > own.seen_ms.saturating_add(EXPORT_DURATION_MS),
-        None => longest_interval(ranges).is_some_and(|longest| own.has_ended(own.seen_ms, t_ms, longest)),
-    };
-    if has_restarted && ranges.iter().any(|other| other.seen_ms > own.seen_ms) {
-        own.after_ms = point_after_ms;
-        own.accepted_ms = i64::MIN;
-    }
-    own.observe(t_ms);
-
-    let index = if let Some(index) = known_index {
-        index
-    } else if make_room(ranges, t_ms) {
-        ranges.push(own);
-        ranges.len() - 1
-    } else {
-        return false;
-    };
-    ranges[index] = own;
-
-    let default_interval_ms = longest_interval(ranges).unwrap_or(DEFAULT_INTERVAL_MS);
-    let mut after_ms = own.after_ms.min(point_after_ms);
-    let last_ms = own.accepted_ms.max(t_ms);
-    let mut takes_over = false;
-    for other in ranges.iter().filter(|other| other.origin != origin) {
-        if other.after_ms < last_ms && after_ms < other.accepted_ms {
-            if !other.has_ended(other.accepted_ms, t_ms, default_interval_ms) {
-                return false;
-            }
-            takes_over = true;
-        }
-    }
-    if takes_over {
-        after_ms = point_after_ms;
+    // Concurrent origins that report rarely appear to follow each other, until one of them returns.
+    let alternating = previous
+        .filter(|_| earlier.iter().filter(is_own).any(|own| !point.can_resume(own)))
+        .or_else(|| next.filter(|_| later.iter().filter(is_own).any(|own| !own.can_resume(point))));
+    if let Some(other) = alternating {
+        return Err(other.origin);
     }
 
-    ranges[index] = OriginRange { after_ms, accepted_ms: last_ms, ..own };
-    true
-}
-
-fn longest_interval(ranges: &OriginRanges) -> Option<i64> {
-    ranges.iter().map(|range| range.interval_ms).filter(|interval_ms| *interval_ms > 0).max()
-}
-
-/// Removes a range if the series has the maximum number. Returns `false` if all are needed to detect a collision.
-fn make_room(ranges: &mut OriginRanges, t_ms: i64) -> bool {
-    if ranges.len() < MAX_ORIGINS_PER_SERIES {
-        return true;
+    let neighbors = index.saturating_sub(1)..ranges.len().min(index + 1);
+    match ranges[neighbors].iter_mut().find(|range| range.origin == point.origin) {
+        Some(own) => own.add(point),
+        None => ranges.insert(index, *point),
     }
-
-    let ended = ranges.iter().position(|range| range.has_ended(range.seen_ms, t_ms, DEFAULT_INTERVAL_MS));
-    if ended.is_none() && ranges.iter().any(|range| range.seen_ms > range.accepted_ms) {
-        return false;
+    if ranges.len() > MAX_RANGES_PER_SERIES {
+        ranges.remove(0);
     }
-    // Many origins either collide or follow each other. The oldest would be the first to recur, so they stay.
-    ranges.remove(ended.unwrap_or(MAX_ORIGINS_PER_SERIES - 1));
-    true
+    Ok(())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    /// Sends points such as `a15` or `a15@10`: an origin, a time and a start time in seconds. `!` marks a rejection.
+    /// Sends points such as `a15` or `a15@10`: an origin, a time and a start time in seconds. `!` marks a collision.
+    /// Each letter is a resource, but `N` and `V` are `a` with another metric name and another scope version.
     #[track_caller]
-    fn check(points: &str) {
+    fn check(is_delta: bool, points: &str) {
         let mut origins = SeriesOrigins::default();
         let to_ms = |seconds: &str| (seconds.parse::<f64>().unwrap() * 1000.0).round() as i64;
 
-        for point in points.split(' ') {
-            let times = point[1..].trim_end_matches('!');
+        for text in points.split(' ') {
+            let origin = match text.as_bytes()[0] {
+                b'N' => Origin { resource: b'a'.into(), names: 1, details: 0 },
+                b'V' => Origin { resource: b'a'.into(), names: 0, details: 1 },
+                letter => Origin { resource: letter.into(), ..Origin::NONE },
+            };
+            let times = text[1..].trim_end_matches('!');
             let (time, start) = times.split_once('@').unwrap_or((times, "0"));
-            let is_admitted = origins.admit(70, point.as_bytes()[0].into(), to_ms(time), to_ms(start));
-            assert_eq!(is_admitted, !point.ends_with('!'), "{point}");
+            let point = OriginRange::new(origin, to_ms(time), to_ms(start), is_delta);
+
+            let is_admitted = origins.try_continue(70, &point) || origins.admit(70, &point).is_ok();
+            assert_eq!(is_admitted, !text.ends_with('!'), "{text}");
         }
     }
 
     #[test]
     fn origins_can_follow_each_other() {
-        check("a0 a15 b30 b45 a15 c60");
-        check("b30 b45 a0 a15 b60");
-        check("a10@1 b30@20 a50@40 a60@40");
-        check("a10@1 b10.5@10.25 b25@10.25");
-        check("a10@1 b10.5@10.5 b20@10.5");
-        check("a0 a15 b30 b45 b60 b75 a90 a105");
-        check("a1 b2 c3 d4 e5 f6 g7 h8 i9 j10 k11 k12");
+        check(false, "a0 a15 b30 b45 a15 c60");
+        check(false, "b30 b45 a0 a15 b60");
+        check(false, "a75 a0 a15 b90");
+        check(false, "a10@1 b10.5@10.25 b25@10.25");
+        check(false, "a15@1 a30@1 b45@1");
+        check(false, "a60@1 a120@1 V125@2");
+        check(false, "a60@1 N180@100");
+        check(false, "a10 b20 c30 d40 e50 f60 g70 h80 i90 j100");
+        check(false, "a0 N20000");
+        check(true, "a20@10 b30@20 c90@80");
     }
 
     #[test]
-    fn only_one_of_several_concurrent_origins_writes() {
-        check("a0 b0! b15! a15 a30 b30!");
-        check("a1 b1.002! c0.998!");
-        check("a0 a15 b7! b22! a30");
-        check("a0 b7 a15! b22 a30! b37");
-        check("a1@1 b1@1! a15@15 b22@22! a30@30");
-        check("a1@1 b7@7 a15@15! b22@22 a30@30!");
-        check("a0 b7 a600! b607 a1200! b1207");
-        check("a10@1 b17@2 b32@2 b47@2 a100@1!");
-        check("a1 b2 c3 d4 e5 f6 g7 h8 i9 j10 a11! h18! i19! j20");
+    fn origin_returns_after_a_rollback() {
+        check(false, "a0 a15 b30 b45 a60 a75");
+        check(false, "a10@1 b30@20 a50@40 a60@40");
     }
 
     #[test]
-    fn rejected_origin_takes_over_an_abandoned_series() {
-        check("a0 a15 b15! b30! b75! b90 a90! b105");
-        check("a0 a60 b60! b120! b180! b240");
+    fn concurrent_origins_collide() {
+        check(false, "a0 b0! a15 b15! a30");
+        check(false, "a1 V1.002! N0.998!");
+        check(false, "a0 b7! a15 b22! a30 a45 b40!");
+        check(false, "b7 a0!");
+        check(false, "a0 a60 b90!");
+        check(false, "a0 b300 a600!");
+        check(false, "b300 a600 a0!");
+        check(false, "a100@1 b400@50!");
+        check(false, "a1@1 b7@7!");
+        check(false, "a0 N600!");
+        check(true, "a20@10 b27@17!");
+        check(true, "a20@10 N90@80!");
+        check(true, "a20@10 a30@20 b300@290 a600@590!");
     }
 }

@@ -1,10 +1,11 @@
 //! Validates a batch on the primary and encodes the accepted data as a WAL payload. Replicas apply entries
 //! without validating them.
 
+mod collisions;
 mod series;
 
 use tricord_model::downsampling::DownsamplingCutoff;
-use tricord_model::{BatchView, Labels, MetricMetadata, NO_ORIGIN, Tenant};
+use tricord_model::{BatchView, Labels, MetricMetadata, Origin, Tenant};
 
 use self::series::{is_fully_accepted, reject_over_quota};
 use super::Shard;
@@ -12,6 +13,7 @@ use super::memtable::HeadWindow;
 use super::payload::{NonSeriesSections, PayloadWriter};
 use crate::config::QUOTAS_PER_SHARD;
 use crate::ingest::{MAX_REASONS, ValidationContext, ValidationRules};
+use crate::metrics::origins::OriginRange;
 use crate::traces::{self, EntryMetadata};
 use crate::{Error, ValidatedBatch, WriteCounts, logs, profiles};
 
@@ -49,20 +51,20 @@ impl Shard {
             return self.validate_idempotent_batch(tenant, &batch, &parts, rules);
         }
 
-        let series = std::mem::take(&mut batch.series);
+        let mut series = std::mem::take(&mut batch.series);
         let metadata = std::mem::take(&mut batch.metadata);
         let tenant_number = self.registry.intern_tenant(tenant);
         let series_limit = rules.series_quota.map(|quota| {
             (self.registry.active_series_count(tenant_number).saturating_add(quota.remaining), quota)
         });
 
-        let accepted_range = rules.accepted_range();
-        let lookups = self.look_up_series(tenant_number, &series, &accepted_range)?;
+        let retained_range = rules.accepted_range();
+        let lookups = self.look_up_series(tenant_number, &series, &retained_range)?;
         // Whether a sample before a downsampling cutoff is accepted depends on its labels, so it takes the slow
         // path.
         let raw_from_ms =
-            cutoffs.iter().map(|cutoff| cutoff.before_ms).fold(*accepted_range.start(), i64::max);
-        let accepted_range = raw_from_ms..=*accepted_range.end();
+            cutoffs.iter().map(|cutoff| cutoff.before_ms).fold(*retained_range.start(), i64::max);
+        let accepted_range = raw_from_ms..=*retained_range.end();
 
         let mut counts = WriteCounts::default();
         let mut sections = NonSeriesSections::default();
@@ -86,20 +88,16 @@ impl Shard {
 
         let mut payload = PayloadWriter::with_capacity(series.len());
         let mut samples = Vec::new();
-        for ((index, view), lookup) in (0u32..).zip(&series).zip(lookups) {
-            let origin = batch.origins.get(index as usize).copied().unwrap_or(NO_ORIGIN);
-            // An earlier series of this batch may have created a series that was new at the lookup.
-            let slot = match lookup {
-                _ if origin == NO_ORIGIN => None,
-                SeriesLookup::Known(slot) => Some(slot),
-                _ => self.registry.find(tenant_number, view.fingerprint, u32::MAX),
-            };
-            if let Some(slot) = slot
-                && !self.admit_origin(slot, origin, view, &accepted_range)
-            {
-                self.reject_collision(slot, index, view, &mut counts);
-                continue;
+        let inputs = lookups.into_iter().zip(Origin::decode_all(batch.origins));
+        for ((index, view), (mut lookup, origin)) in (0u32..).zip(&mut series).zip(inputs) {
+            // A point from a wrong clock must not take a series.
+            let point = OriginRange::from_point(origin, view)
+                .filter(|point| retained_range.contains(&point.last_ms()));
+            if let Some(point) = &point {
+                lookup =
+                    self.resolve_collisions(tenant_number, point, (view, lookup), rules.now_ms, &mut counts);
             }
+            let first_point = point.filter(|_| matches!(lookup, SeriesLookup::New(_)));
 
             match (view.as_plain_samples(), &lookup) {
                 (Some(plain), SeriesLookup::Known(slot))
@@ -141,11 +139,8 @@ impl Shard {
                 }
             }
 
-            if origin != NO_ORIGIN
-                && slot.is_none()
-                && let Some(created) = self.registry.find(tenant_number, view.fingerprint, u32::MAX)
-            {
-                self.admit_origin(created, origin, view, &accepted_range);
+            if let Some(point) = &first_point {
+                self.record_first_origin(tenant_number, view.fingerprint, point);
             }
         }
 

@@ -18,9 +18,8 @@ use crate::{Exemplar, Labels, MetricKind, MetricMetadata, Sample, SpanRecord, pa
 pub struct BatchView<'a> {
     /// Series with their samples.
     pub series: Vec<SeriesView<'a>>,
-    /// The origin of each series: a hash of the OTLP resource, scope and metric from which it was translated, or
-    /// [`NO_ORIGIN`](super::NO_ORIGIN). The list can be shorter than `series`, and is sent outside the encoded batch.
-    pub origins: &'a [u64],
+    /// The origins of the series, for [`Origin::decode_all`](super::Origin::decode_all). The caller sets them.
+    pub origins: &'a [u8],
     /// Metadata by metric family.
     pub metadata: Vec<(String, MetricMetadata)>,
     /// Encoded span sections, not yet validated.

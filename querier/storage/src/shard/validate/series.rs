@@ -4,20 +4,16 @@ use std::ops::RangeInclusive;
 
 use tricord_model::downsampling::{DownsamplingCutoff, format_interval};
 use tricord_model::{
-    Epoch, Exemplar, Labels, LabelsView, PlainSamples, Sample, SampleValue, SeriesView, Tenant,
-    format_timestamp,
+    COLLISION_LABEL, Epoch, Exemplar, Labels, LabelsView, PlainSamples, Sample, SampleValue, SeriesView,
+    Tenant, format_timestamp,
 };
 
 use super::SeriesLookup;
-use crate::ingest::{MAX_REASONS, ValidationRules, add_rejection_reason};
+use crate::ingest::{ValidationRules, add_rejection_reason};
 use crate::metrics::delta::{self, DeltaOutcome};
 use crate::shard::Shard;
 use crate::shard::payload::{PayloadSeries, PayloadWriter};
 use crate::{Error, SeriesQuota, WriteCounts};
-
-const COLLISION_REASON: &str = "another OTLP resource, scope or metric writes to the same series; set a unique \
-    service.instance.id or metric name, or add labels with derive_instance, promote_resource_attributes or \
-    promote_scope_metadata in ingester.otlp";
 
 impl Shard {
     /// Looks up all series of a batch, and decodes and validates the labels of new series.
@@ -49,40 +45,6 @@ impl Shard {
             });
         }
         Ok(lookups)
-    }
-
-    /// Records the origin of a data point, and returns whether it may write to the series in `slot`. A point outside
-    /// `accepted_range` is not recorded, so that a wrong clock cannot take a series.
-    #[inline]
-    pub(super) fn admit_origin(
-        &mut self,
-        slot: u32,
-        origin: u64,
-        view: &SeriesView<'_>,
-        accepted_range: &RangeInclusive<i64>,
-    ) -> bool {
-        let point = view.samples().iter().next().filter(|point| accepted_range.contains(&point.t_ms));
-        point.is_none_or(|point| self.registry.origins.admit(slot, origin, point.t_ms, point.start_ms))
-    }
-
-    /// Rejects the batch's series at `index`, because another origin writes to the series in `slot`.
-    pub(super) fn reject_collision(
-        &self,
-        slot: u32,
-        index: u32,
-        view: &SeriesView<'_>,
-        counts: &mut WriteCounts,
-    ) {
-        counts.rejected_samples += view.samples().len() as u64;
-        counts.rejected_exemplars += view.exemplars().len() as u64;
-        counts.rejected_series_indexes.extend(std::iter::repeat_n(index, view.samples().len()));
-
-        // The labels come last, because the ingester truncates long reasons.
-        if counts.reasons.len() < MAX_REASONS
-            && let Some(labels) = self.registry.labels_at(slot)
-        {
-            counts.reasons.push(format!("{COLLISION_REASON}: {labels}"));
-        }
     }
 
     /// Fast path for the most common case: a known series with plain float samples that are all accepted.
@@ -152,6 +114,7 @@ impl Shard {
         payload: &mut PayloadWriter,
         counts: &mut WriteCounts,
     ) {
+        let is_new = matches!(lookup, SeriesLookup::New(_));
         let labels = match lookup {
             SeriesLookup::New(labels) => labels,
             SeriesLookup::Rejected => return reject_unlabeled_series(view, rules, counts),
@@ -205,6 +168,16 @@ impl Shard {
         count_accepted(increments.as_ref().unwrap_or(&samples), &exemplars, counts);
         if samples.is_empty() && exemplars.is_empty() {
             return;
+        }
+
+        // A rate must include the first increment of a separated input, as it would in the translated series.
+        if is_new
+            && view.is_delta()
+            && labels.get(COLLISION_LABEL).is_some()
+            && let Some(zero) = samples.first().and_then(delta::zero_before)
+            && rejection_reason(zero.t_ms).is_none()
+        {
+            samples.insert(0, zero);
         }
 
         let (id, needs_labels) = self.get_or_create_series_id(tenant, fingerprint, &labels, rules.now_ms);
