@@ -332,92 +332,107 @@ impl PreparedFragment {
 
     /// Evaluates an expression without an aggregation one partition at a time, because its subqueries are larger than its result.
     fn run_subquery(&self, reader: &StoreReader, budget: &FragmentBudget) -> Result<Partial, Error> {
-        let mut pending = vec![SeriesPartition::new(
-            self.max_partition_bytes,
-            self.column_steps,
-            self.options.tags.as_deref(),
-        )];
         let mut all_columns: Vec<SeriesColumn> = Vec::new();
-        let mut all_annotations = AnnotationCollector::default();
-        let mut total_stats = EvalStats::default();
-
-        while let Some(partition) = pending.pop() {
-            let storage =
-                StorageAdapter { partition: Some(&partition), ..StorageAdapter::new(reader, budget) };
-            let result = eval::evaluate_part(&self.expr, self.grid, &storage, &NoRemoteParts, &self.options);
-            if let Some(read) = storage.oversized_read.take() {
-                storage.refund();
-                pending.extend(partition.split(reader, &read.matchers, read.range)?);
-                continue;
-            }
-
-            let (columns, annotations, stats) = result.map_err(|error| storage.map_error(&error))?;
-            all_columns.extend(columns);
-            all_annotations.merge(annotations);
-            total_stats.merge(stats);
-            if self.exceeds_slice(all_columns.len() * self.grid.steps() * size_of::<f64>()) {
-                return Ok(self.stopped_partial(FragmentStats::default()));
-            }
-        }
+        let totals = self.run_partitions(
+            reader,
+            budget,
+            |storage| eval::evaluate_part(&self.expr, self.grid, storage, &NoRemoteParts, &self.options),
+            |columns, _| {
+                all_columns.extend(columns);
+                Ok(all_columns.len() * self.grid.steps() * size_of::<f64>())
+            },
+        )?;
+        let Some((annotations, stats)) = totals else {
+            return Ok(self.stopped_partial(FragmentStats::default()));
+        };
 
         all_columns.sort_by(|a, b| a.labels.cmp(&b.labels));
-        Ok(build_partial(PartialBody::Columns(all_columns), all_annotations, total_stats, reader))
+        Ok(build_partial(PartialBody::Columns(all_columns), annotations, stats, reader))
     }
 
-    /// Aggregates the series one partition at a time. The first partition has all series, and a partition whose
-    /// samples do not fit in memory is replaced by smaller partitions.
+    /// Aggregates the series one partition at a time.
     fn run_aggregation(
         &self,
         spec: &PartialSpec,
         reader: &StoreReader,
         budget: &FragmentBudget,
     ) -> Result<Partial, Error> {
-        let steps = self.grid.steps();
-        let mut pending = vec![SeriesPartition::new(
-            self.max_partition_bytes,
-            self.column_steps,
-            self.options.tags.as_deref(),
-        )];
-        let mut has_split = false;
+        let operand = self.operand.get(&self.expr)?;
+        let remote_parts = operand.map_or(&NoRemoteParts as &dyn RemotePartResults, |operand| operand);
+
+        let mut whole = None;
         let mut merged = MergedGroups::from_distinct(spec.op, Vec::new());
+        let totals = self.run_partitions(
+            reader,
+            budget,
+            |storage| {
+                eval::evaluate_partial(spec, &self.expr, self.grid, storage, remote_parts, &self.options)
+            },
+            |groups, is_whole| {
+                if is_whole {
+                    whole = Some(groups);
+                } else {
+                    merged.add(groups).map_err(|error| super::invalid(error.to_string()))?;
+                }
+                Ok(merged.value_bytes())
+            },
+        )?;
+        let Some((annotations, stats)) = totals else {
+            return Ok(self.stopped_partial(FragmentStats::default()));
+        };
+
+        let groups = whole.unwrap_or_else(|| {
+            let mut groups = merged.finish();
+            retain_selected_series(spec, &mut groups, self.grid.steps());
+            groups
+        });
+        Ok(build_partial(PartialBody::Groups(groups), annotations, stats, reader))
+    }
+
+    /// Calls `evaluate` for one partition at a time. The first partition has all series, and a partition whose
+    /// samples do not fit in memory is replaced by smaller partitions.
+    ///
+    /// `merge` receives each result and whether it covers all series, and returns the size of the merged values in
+    /// bytes. Returns `None` if the time slice is too large.
+    fn run_partitions<T>(
+        &self,
+        reader: &StoreReader,
+        budget: &FragmentBudget,
+        evaluate: impl Fn(&dyn Storage) -> Result<(T, AnnotationCollector, EvalStats), EvalError>,
+        mut merge: impl FnMut(T, bool) -> Result<usize, Error>,
+    ) -> Result<Option<(AnnotationCollector, EvalStats)>, Error> {
+        let tags = self.options.tags.as_deref();
+        let mut pending = vec![SeriesPartition::new(self.max_partition_bytes, self.column_steps, tags)];
+        let mut is_whole = true;
         let mut all_annotations = AnnotationCollector::default();
         let mut total_stats = EvalStats::default();
 
-        let operand = self.operand.get(&self.expr)?;
-        let remote_parts = operand.map_or(&NoRemoteParts as &dyn RemotePartResults, |operand| operand);
         let is_long_slice =
             self.max_slice_bytes > 0 && self.grid.end_ms.saturating_sub(self.grid.start_ms) > LONG_SLICE_MS;
+        let limits_partitions = is_long_slice && self.aggregate.is_some();
 
         while let Some(partition) = pending.pop() {
             let storage =
                 StorageAdapter { partition: Some(&partition), ..StorageAdapter::new(reader, budget) };
-            let result =
-                eval::evaluate_partial(spec, &self.expr, self.grid, &storage, remote_parts, &self.options);
+            let result = evaluate(&storage);
             if let Some(read) = storage.oversized_read.take() {
                 storage.refund();
                 pending.extend(partition.split(reader, &read.matchers, read.range)?);
-                if is_long_slice && pending.len() > MAX_LONG_SLICE_PARTITIONS {
-                    return Ok(self.stopped_partial(FragmentStats::default()));
+                if limits_partitions && pending.len() > MAX_LONG_SLICE_PARTITIONS {
+                    return Ok(None);
                 }
-                has_split = true;
+                is_whole = false;
                 continue;
             }
 
-            let (groups, annotations, stats) = result.map_err(|error| storage.map_error(&error))?;
-            if !has_split {
-                return Ok(build_partial(PartialBody::Groups(groups), annotations, stats, reader));
-            }
-            merged.add(groups).map_err(|error| super::invalid(error.to_string()))?;
+            let (values, annotations, stats) = result.map_err(|error| storage.map_error(&error))?;
             all_annotations.merge(annotations);
             total_stats.merge(stats);
-            if self.exceeds_slice(merged.value_bytes()) {
-                return Ok(self.stopped_partial(FragmentStats::default()));
+            if self.exceeds_slice(merge(values, is_whole)?) {
+                return Ok(None);
             }
         }
-
-        let mut groups = merged.finish();
-        retain_selected_series(spec, &mut groups, steps);
-        Ok(build_partial(PartialBody::Groups(groups), all_annotations, total_stats, reader))
+        Ok(Some((all_annotations, total_stats)))
     }
 }
 
