@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use anyhow::{Context, Result};
+use anyhow::{Context, Error, Result, ensure};
 use tricord_metadata_client::ClusterHandle;
 use tricord_model::RecordedDeletion;
 use tricord_object_storage::StorageLocation;
@@ -14,7 +14,7 @@ use tricord_wire::proto::metadata::delete_tenant_request::Action;
 use crate::manifest::BackupManifest;
 use crate::manifest_cache::ManifestCache;
 use crate::progress::ProgressReporter;
-use crate::repository::{list_backups, sort_by_data};
+use crate::repository::{BackupDirectory, list_backups, sort_by_data};
 
 /// A deletion that had not started may have been canceled after the backup, so the operator needs time to cancel it again.
 const MIN_GRACE_MS: u64 = 86_400_000;
@@ -28,19 +28,34 @@ pub(crate) struct LaterDeletions {
 impl LaterDeletions {
     /// Returns the deletions of tenants that `restored` or a later backup of its cluster records, and the deletes and
     /// erasures that only a later backup records.
+    ///
+    /// # Errors
+    /// If some of the deletions are unknown, unless `keeps_data` is set.
     pub(crate) async fn find(
         location: &StorageLocation,
         restored: &BackupManifest,
+        keeps_data: bool,
         reporter: ProgressReporter,
     ) -> Result<Self> {
         let mut deletions = Self { tenants: restored.tenant_deletions.clone(), data: BTreeSet::new() };
-        for name in list_later_backups(location, restored, reporter).await {
-            let Some(later) = BackupManifest::find(location, &name).await? else { continue };
+        let (names, mut errors) = list_later_backups(location, restored).await;
+        for name in &names {
+            let result = BackupManifest::read(location, name).await;
+            let Ok(later) = result.map_err(|error| errors.push(error)) else { continue };
 
             // A scheduled deletion may have been canceled. A finished one counts even if its name was released.
             deletions.tenants.retain(|_, deletion| deletion.has_started());
             deletions.tenants = later.tenant_deletions.into_iter().chain(deletions.tenants).collect();
             deletions.data.extend(later.data_deletions.into_iter().flatten());
+        }
+
+        for error in errors {
+            let message = format!("cannot check later backups for deletions: {error:#}");
+            ensure!(
+                keeps_data,
+                "{message}; use --keep-deleted-data to restore anyway, which may bring back deleted data and tenants"
+            );
+            reporter.report_message(message);
         }
 
         // Repeating an earlier deletion would remove the matching data that was written after it.
@@ -75,30 +90,34 @@ impl LaterDeletions {
     }
 }
 
-/// Returns the names of the backups of the same cluster that follow `restored`, oldest first.
+/// Returns the names of the backups of the same cluster that follow `restored`, oldest first, and the errors that may have
+/// hidden others. Any unreadable manifest counts, because only its content determines the order.
 async fn list_later_backups(
     location: &StorageLocation,
     restored: &BackupManifest,
-    reporter: ProgressReporter,
-) -> Vec<String> {
-    let report = |error: anyhow::Error| {
-        reporter.report_message(format!("cannot check later backups for deletions: {error:#}"))
+) -> (Vec<String>, Vec<Error>) {
+    let directories = match list_backups(location).await {
+        Ok(directories) => directories,
+        Err(error) => return (Vec::new(), vec![error]),
     };
-    let directories = list_backups(location).await.map_err(report).unwrap_or_default();
 
     let mut manifests = ManifestCache::default();
     let mut backups = Vec::new();
-    for directory in directories {
-        if directory.has_manifest()
-            && let Ok(Some(backup)) = manifests.find(location, &directory.name).await.map_err(report)
-            && backup.cluster_id == restored.cluster_id
-        {
-            backups.push((directory.name, backup));
+    let mut errors = Vec::new();
+    for directory in directories.into_iter().filter(BackupDirectory::has_manifest) {
+        match manifests.find(location, &directory.name).await {
+            Ok(Some(backup)) if backup.cluster_id == restored.cluster_id => {
+                backups.push((directory.name, backup))
+            }
+            Ok(_) => {}
+            Err(error) => errors.push(error),
         }
     }
 
-    let names = sort_by_data(backups).into_iter().map(|(name, _)| name);
-    names.skip_while(|name| *name != restored.name).skip(1).collect()
+    // If `--keep` has just deleted the manifest of `restored`, all remaining backups count as later.
+    let sorted = sort_by_data(backups);
+    let first_later = sorted.iter().position(|(name, _)| *name == restored.name).map_or(0, |index| index + 1);
+    (sorted.into_iter().skip(first_later).map(|(name, _)| name).collect(), errors)
 }
 
 /// Schedules each tenant's deletion with the rest of its grace period.

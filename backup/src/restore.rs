@@ -39,7 +39,7 @@ pub struct RestoreOptions {
     pub allow_approximate: bool,
     /// Do not repeat the deletions of tenants that the backups record.
     pub keep_deleted_tenants: bool,
-    /// Do not repeat the deletes and erasures that later backups record.
+    /// Do not repeat the deletes and erasures that later backups record, and proceed if those backups are unreadable.
     pub keep_deleted_data: bool,
     /// Rate limit for sending data, or 0 for none.
     pub max_bytes_per_s: u64,
@@ -91,7 +91,8 @@ async fn restore_pinned(
     let (location, manifest) = repository::find_backup(from, reporter).await?;
     check_contents(&manifest, allow_partial, reporter)?;
 
-    let mut deletions = LaterDeletions::find(&location, &manifest, reporter).await?;
+    let mut deletions =
+        LaterDeletions::find(&location, &manifest, options.keep_deleted_data, reporter).await?;
     deletions.select(options.keep_deleted_tenants, options.keep_deleted_data, reporter);
 
     let ready = cluster.wait_ready(timeout).await;
@@ -155,13 +156,17 @@ async fn restore_pinned(
         )
     };
     restoring.await.context("the restore has not finished; run the command again to resume it")?;
-    repeat_deletions(cluster, &deletions.tenants, timeout).await?;
+    let tenants_result = repeat_deletions(cluster, &deletions.tenants, timeout).await;
     if let Err(error) = job.wait_for_state(false).await {
         reporter.report_message(format!(
             "the restore has finished, but not every data node has confirmed it: {error:#}"
         ));
     }
-    delete_data(Vec::from_iter(deletions.data)).await?;
+    // The restore can no longer be resumed, so a failure of one kind of deletion must not skip the other.
+    match (tenants_result, delete_data(Vec::from_iter(deletions.data)).await) {
+        (Err(first), Err(second)) => bail!("{first:#}; {second:#}"),
+        (first, second) => first.and(second)?,
+    }
     if let Some(warning) = job.manifest.configuration.retention_warning(cluster).await {
         reporter.report_message(warning);
     }

@@ -5,7 +5,7 @@ use std::fs;
 use anyhow::{Context, Result, ensure};
 use tricord_testkit::{SingleProcess, TestClient, TestSpan, eventually, now_ns};
 
-use super::{ADMIN_API_FLAG, TIMEOUT, backup, backup_dirs, part_files, restore};
+use super::{ADMIN_API_FLAG, TIMEOUT, backup, backup_dirs, part_files, restore, restore_error};
 use crate::BINARY;
 use crate::faults::run_tricord;
 
@@ -81,6 +81,14 @@ async fn restore_repeats_the_deletions_that_later_backups_record() -> Result<()>
     backup(source.rpc(), &location, &[]).await?;
 
     let target = start().await?;
+    let later_manifest = backup_dirs(&location)?.pop().context("no backup")?.join("backup.json");
+    let intact = fs::read(&later_manifest)?;
+    fs::write(&later_manifest, "{")?;
+    let error = restore_error(target.rpc(), &first).await?;
+    ensure!(error.contains("is corrupt") && error.contains("--keep-deleted-data"), "{error}");
+
+    // This succeeds only if the failed restore has left the cluster empty.
+    fs::write(&later_manifest, intact)?;
     restore(target.rpc(), &first).await?;
     assert_eq!(find_deleted_data(&target.client()).await?, (false, false));
     assert_eq!(target.client().value("rewritten", None).await?, 2.0, "an earlier delete was repeated");
