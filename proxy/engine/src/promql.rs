@@ -2,6 +2,7 @@
 //! expression.
 
 mod caching;
+mod history;
 mod precompute;
 mod raw_samples;
 mod slices;

@@ -5,11 +5,12 @@ use std::ops::Range;
 
 use tricord_model::time_units::NANOS_PER_MS;
 use tricord_model::{Labels, Signal, allocation};
-use tricord_promql::ast::{AggregateOp, Duration, Expr, ExprKind, RangeMode, ValueType, VectorSelector};
+use tricord_promql::ast::{AggregateOp, Duration, Expr, ExprKind, ValueType, VectorSelector};
 use tricord_promql::functions::Function;
 use tricord_promql::value::{ABSENT, Annotations, QueryValue, SeriesColumn};
 use tricord_series::StepGrid;
 
+use super::history::sum_history_ms;
 use super::{QueryRequest, QueryResult};
 use crate::engine::Engine;
 use crate::plan::target::ScrapeTarget;
@@ -18,15 +19,8 @@ use crate::scatter::ShardSelection;
 use crate::step_reuse::{CacheLookup, StepLocalQuery};
 use crate::tags::mentions::TagMentions;
 
-/// Functions that depend on the range of the query, or that read more than their arguments select.
-const UNCACHED_FUNCTIONS: [Function; 6] = [
-    Function::Start,
-    Function::End,
-    Function::Range,
-    Function::Info,
-    Function::SeasonalMad,
-    Function::SeasonalMedian,
-];
+/// Functions that depend on the range of the query.
+const UNCACHED_FUNCTIONS: [Function; 3] = [Function::Start, Function::End, Function::Range];
 
 /// A PromQL result in the cache.
 struct CachedColumns {
@@ -109,34 +103,27 @@ fn estimate_entry_bytes(columns: &[SeriesColumn]) -> u64 {
 /// Returns how far before a step `expr` reads samples, or `None` if the value at a step can also depend on
 /// later samples or on the range of the query.
 fn history_ms(expr: &Expr, lookback_ms: i64) -> Option<i64> {
-    let own_ms = match &expr.kind {
-        ExprKind::VectorSelector(selector) => offset_ms(selector)?.checked_add(lookback_ms)?,
+    sum_history_ms(expr, &|kind| match kind {
+        ExprKind::VectorSelector(selector) => offset_ms(selector)?.checked_add(lookback_ms),
         ExprKind::MatrixSelector(matrix) => {
-            offset_ms(&matrix.selector)?.checked_add(constant_ms(&matrix.range)?)?
+            offset_ms(&matrix.selector)?.checked_add(constant_ms(&matrix.range)?)
         }
         ExprKind::Subquery(subquery) => {
             if subquery.at.is_some() || matches!(subquery.step, Some(Duration::Expr(_))) {
                 return None;
             }
-            constant_ms(&subquery.offset)?.checked_add(constant_ms(&subquery.range)?)?
+            constant_ms(&subquery.offset)?.checked_add(constant_ms(&subquery.range)?)
         }
-        ExprKind::Call(call) if UNCACHED_FUNCTIONS.contains(&call.func) => return None,
+        ExprKind::Call(call) if UNCACHED_FUNCTIONS.contains(&call.func) => None,
         // The result of `count_values` does not always consist of columns.
-        ExprKind::Aggregate(aggregate) if aggregate.op == AggregateOp::CountValues => return None,
-        _ => 0,
-    };
-
-    let mut children_ms: i64 = 0;
-    for child in expr.children() {
-        children_ms = children_ms.max(history_ms(child, lookback_ms)?);
-    }
-    own_ms.checked_add(children_ms)
+        ExprKind::Aggregate(aggregate) if aggregate.op == AggregateOp::CountValues => None,
+        _ => Some(0),
+    })
 }
 
 /// Returns the offset of a cacheable selector.
 fn offset_ms(selector: &VectorSelector) -> Option<i64> {
-    let is_cacheable = selector.at.is_none() && selector.mode == RangeMode::Default;
-    constant_ms(&selector.offset).filter(|_| is_cacheable)
+    constant_ms(&selector.offset).filter(|_| selector.at.is_none())
 }
 
 /// Returns a duration if it is constant and not negative.

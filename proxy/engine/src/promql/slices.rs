@@ -9,13 +9,12 @@ use std::sync::Arc;
 
 use tricord_model::time_units::HOUR_MS;
 use tricord_model::{FloatHistogram, Labels, Sample, SampleValue, SeriesPoints, allocation};
-use tricord_promql::ast::{Duration, Expr, ExprKind, RangeMode};
+use tricord_promql::ast::{Duration, Expr, ExprKind};
 use tricord_promql::eval::{EvalOptions, resolve_duration_ms};
-use tricord_promql::functions::Function;
-use tricord_promql::seasonal::is_seasonal;
 use tricord_promql::value::{ABSENT, EvalGrid, QueryValue, SeriesColumn, is_absent};
 use tricord_runtime::fair_scheduler;
 
+use super::history::sum_history_ms;
 use super::precompute::{Precomputation, find_precomputations, has_columns};
 use super::{PreparedQuery, QueryRequest, QueryResult, evaluate_slice, plan_query};
 use crate::error::Error;
@@ -185,26 +184,16 @@ async fn evaluate_subexpression(
 fn history_ms(expr: &Expr, options: &EvalOptions) -> Option<i64> {
     let resolve = |range: &Duration| resolve_duration_ms(range, false, options).ok();
     let is_literal = |param: &Expr| matches!(param.kind, ExprKind::Number(_) | ExprKind::String(_));
-    let own_ms = match &expr.kind {
-        ExprKind::VectorSelector(selector) if selector.mode == RangeMode::Default => options.lookback_ms,
-        ExprKind::MatrixSelector(matrix) if matrix.selector.mode == RangeMode::Default => {
-            resolve(&matrix.range)?
-        }
-        ExprKind::VectorSelector(_) | ExprKind::MatrixSelector(_) => return None,
+    sum_history_ms(expr, &|kind| match kind {
+        ExprKind::VectorSelector(_) => Some(options.lookback_ms),
+        ExprKind::MatrixSelector(matrix) => resolve(&matrix.range),
         ExprKind::Subquery(subquery) if !matches!(subquery.expr.kind, ExprKind::Remote(_)) => {
-            resolve(&subquery.range)?
+            resolve(&subquery.range)
         }
-        ExprKind::Call(call) if call.func == Function::Info || is_seasonal(call.func) => return None,
         // The warning about a parameter has its largest value in the range.
-        ExprKind::Aggregate(aggregate) if !aggregate.param.iter().all(is_literal) => return None,
-        _ => 0,
-    };
-
-    let mut children_ms: i64 = 0;
-    for child in expr.children() {
-        children_ms = children_ms.max(history_ms(child, options)?);
-    }
-    own_ms.checked_add(children_ms)
+        ExprKind::Aggregate(aggregate) if !aggregate.param.iter().all(is_literal) => None,
+        _ => Some(0),
+    })
 }
 
 fn min_slice_steps(history_ms: i64, grid: EvalGrid) -> usize {
