@@ -133,6 +133,13 @@ impl CheckState {
                     .to_owned(),
             });
         }
+        self.findings.extend(manifest.omission().map(|omission| BackupFinding {
+            file: self.location.display_file(&BackupManifest::path_for(&manifest.name)),
+            problem: format!("this backup could not read {omission}"),
+            shard: None,
+            lost: format!("a restore cannot use {omission} of that time"),
+            advice: "create another backup".to_owned(),
+        }));
 
         let progress = ProgressCounters::default();
         let total_bytes =

@@ -36,7 +36,7 @@ const MAX_PART_BYTES: ByteSize = ByteSize::mib(64);
 /// The parameters of [`create_backup`].
 #[derive(Clone, Copy, Debug)]
 pub struct BackupOptions {
-    /// Skip shards and cold storage files that no replica can supply, instead of failing.
+    /// Skip the shards, cold storage files, deletion log and configuration records that are unreadable, instead of failing.
     pub allow_partial: bool,
     /// The number of the cluster's backups to retain after this one succeeds. The newest complete backup
     /// is always retained.
@@ -71,9 +71,10 @@ enum CopyError {
 }
 
 /// Creates a backup of the cluster that `map` describes, then deletes expired backups and unreferenced files.
-/// The caller must read `data_deletions` from the cluster before this call.
+/// The caller must read `data_deletions` from the cluster before this call, and pass `None` if that fails.
 ///
-/// The backup is durable when this returns. After an error, its files are deleted if possible.
+/// The backup is durable when this returns. After an error, its files are deleted if possible. The exception is a backup
+/// with an [omission](BackupManifest::omission): it is an error without `allow_partial`, but is kept for its data.
 pub async fn create_backup(
     cluster: &ClusterHandle,
     map: &ShardMap,
@@ -120,15 +121,13 @@ pub async fn create_backup(
         let (copies, missing) =
             reporter.track(OperationPhase::Copy, &job.progress, shards as usize, None, copying).await?;
 
-        // A failure is only reported, because the data is more important.
         let mut configuration = ConfigurationBackup::default();
+        let mut lacks_configuration = false;
         if let Some(timeout) = options.configuration_timeout
             && let Err(error) = configuration.fetch(cluster, timeout).await
         {
-            reporter.report_message(format!(
-                "cannot read the configuration store; the backup may omit rule groups, silences, dashboards \
-                 and saved views: {error}"
-            ));
+            reporter.report_message(format!("cannot read the configuration store: {error:#}"));
+            lacks_configuration = true;
         }
 
         let manifest = BackupManifest {
@@ -143,6 +142,8 @@ pub async fn create_backup(
             copies,
             limits: map.limits.clone(),
             tenant_deletions: map.tenant_deletions.clone(),
+            lacks_deletions: data_deletions.is_none(),
+            lacks_configuration,
             data_deletions,
             derives_instances: map.derives_instances,
             write_rules: map
@@ -158,9 +159,10 @@ pub async fn create_backup(
         anyhow::Ok(manifest)
     };
     let result = writing.await;
-    if result.is_ok() {
-        let removed =
-            repository::clean_up(location, &mut manifests, &marker, &map.cluster_id, options.keep).await;
+    if let Ok(manifest) = &result {
+        // A schedule repeats a backup that has an omission, and the repetitions must not displace older backups.
+        let keep = options.keep.filter(|_| manifest.omission().is_none());
+        let removed = repository::clean_up(location, &mut manifests, &marker, &map.cluster_id, keep).await;
         report_cleanup(removed, reporter);
     } else {
         // If this fails, the next backup deletes the files.
@@ -170,6 +172,12 @@ pub async fn create_backup(
     let manifest = result?;
     if let Err(error) = released {
         reporter.report_message(format!("{error:#}"));
+    }
+
+    if let Some(omission) = manifest.omission() {
+        let message = format!("backup {name} was saved, but lacks {omission}");
+        ensure!(options.allow_partial, "{message}; create another backup, or use --partial to accept this");
+        reporter.report_message(message);
     }
     Ok(manifest)
 }

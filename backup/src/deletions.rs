@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use anyhow::{Context, Error, Result, ensure};
+use anyhow::{Context, Error, Result, anyhow, ensure};
 use tricord_metadata_client::ClusterHandle;
 use tricord_model::RecordedDeletion;
 use tricord_object_storage::StorageLocation;
@@ -42,6 +42,11 @@ impl LaterDeletions {
         for name in &names {
             let result = BackupManifest::read(location, name).await;
             let Ok(later) = result.map_err(|error| errors.push(error)) else { continue };
+
+            // The last backup also records what an earlier one could not read.
+            if let Some(omission) = later.omission().filter(|_| names.last() == Some(name)) {
+                errors.push(anyhow!("backup {name} lacks {omission}"));
+            }
 
             // A scheduled deletion may have been canceled. A finished one counts even if its name was released.
             deletions.tenants.retain(|_, deletion| deletion.has_started());

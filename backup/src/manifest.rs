@@ -65,6 +65,12 @@ pub struct BackupManifest {
     /// The recent deletes and erasures that preceded the backup. `None` if they are unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) data_deletions: Option<Vec<RecordedDeletion>>,
+    /// Whether reading the deletes and erasures failed. Older releases omit `data_deletions` without a failure.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) lacks_deletions: bool,
+    /// Whether reading the configuration store failed, so that collections may be missing.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) lacks_configuration: bool,
     /// Tokens. Only the hashes of their secrets are stored.
     #[serde(default, skip_serializing_if = "TokenCredentials::is_empty")]
     pub(crate) credentials: TokenCredentials,
@@ -206,6 +212,16 @@ impl BackupManifest {
     /// Returns the number of cold storage files that could not be copied.
     pub fn missing_cold_files(&self) -> usize {
         self.copies.iter().map(|copy| copy.missing_cold_files.len()).sum()
+    }
+
+    /// Describes what the backup could not read, other than shards and cold storage files.
+    pub fn omission(&self) -> Option<&'static str> {
+        match (self.lacks_deletions, self.lacks_configuration) {
+            (true, true) => Some("the deletion log and configuration records"),
+            (true, false) => Some("the deletion log"),
+            (false, true) => Some("configuration records"),
+            (false, false) => None,
+        }
     }
 
     /// Returns the total size of the backup's files in bytes.

@@ -51,7 +51,9 @@ impl ManifestCache {
         }
         let Some(manifest) = BackupManifest::find(location, name).await? else { return Ok(None) };
         let summary = Arc::new(ManifestSummary {
-            is_complete: manifest.missing.is_empty() && manifest.missing_cold_files() == 0,
+            is_complete: manifest.missing.is_empty()
+                && manifest.missing_cold_files() == 0
+                && manifest.omission().is_none(),
             source_nodes: manifest.copies.iter().map(|copy| (copy.shard, copy.node)).collect(),
             last_entries: manifest.copies.iter().map(|copy| (copy.shard, (copy.seq, copy.epoch))).collect(),
             files: manifest.files().map(|file| self.intern(file)).collect(),

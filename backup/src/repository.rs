@@ -110,7 +110,7 @@ pub async fn list_backups(location: &StorageLocation) -> Result<Vec<BackupDirect
 }
 
 /// Returns the latest start time of a cluster's backups. Ignores a backup if its manifest is unreadable, one of its files
-/// is missing, or its start time is in the future.
+/// is missing, it has an [omission](BackupManifest::omission), or its start time is in the future.
 pub async fn newest_backup_time(
     location: &StorageLocation,
     cluster_id: &str,
@@ -121,7 +121,7 @@ pub async fn newest_backup_time(
         let Ok(manifest) = BackupManifest::read(location, &directory.name).await else { continue };
         let created: jiff::Timestamp = manifest.created.parse()?;
         let is_usable = created <= jiff::Timestamp::now() && stored.find_missing(&manifest).is_empty();
-        if is_usable && manifest.cluster_id == cluster_id {
+        if is_usable && manifest.omission().is_none() && manifest.cluster_id == cluster_id {
             return Ok(Some(created));
         }
     }
@@ -496,6 +496,8 @@ mod tests {
             derives_instances: false,
             tenant_deletions: Default::default(),
             data_deletions: None,
+            lacks_deletions: false,
+            lacks_configuration: false,
             credentials: Default::default(),
             configuration: Default::default(),
         };

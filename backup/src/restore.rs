@@ -177,7 +177,7 @@ async fn restore_pinned(
     Ok(job.manifest)
 }
 
-/// Rejects an empty backup, and one that omits shards or cold files unless `allow_partial` is set.
+/// Rejects an empty backup, and one that omits shards, cold files or configuration records unless `allow_partial` is set.
 fn check_contents(manifest: &BackupManifest, allow_partial: bool, reporter: ProgressReporter) -> Result<()> {
     ensure!(
         manifest.copies.iter().any(|copy| copy.seq > 0),
@@ -188,6 +188,10 @@ fn check_contents(manifest: &BackupManifest, allow_partial: bool, reporter: Prog
         let missing = manifest.missing.iter().map(u32::to_string).collect::<Vec<_>>().join(", ");
         bail!("the backup is missing shards {missing}; use --partial to restore the other shards");
     }
+    ensure!(
+        allow_partial || !manifest.lacks_configuration,
+        "the backup lacks configuration records, such as rule groups or dashboards; use --partial to restore the rest"
+    );
     for name in manifest.copies.iter().flat_map(|copy| &copy.missing_cold_files) {
         ensure!(
             allow_partial,

@@ -3,6 +3,11 @@
 use std::fs;
 
 use anyhow::{Context, Result, ensure};
+use tricord_metadata_client::ClusterHandle;
+use tricord_model::{HumanDuration, Tenant};
+use tricord_proxy_engine::Engine;
+use tricord_proxy_engine::journal::{Journal, JournalEntry};
+use tricord_runtime::{MemoryBudget, Metrics, now_ms};
 use tricord_testkit::{SingleProcess, TestClient, TestSpan, eventually, now_ns};
 
 use super::{ADMIN_API_FLAG, TIMEOUT, backup, backup_dirs, part_files, restore, restore_error};
@@ -48,6 +53,20 @@ async fn next_backup_does_not_reuse_corrupt_files() -> Result<()> {
 
 async fn delete_series(client: &TestClient, name: &str) -> Result<()> {
     client.post_form("/api/v1/admin/tsdb/delete_series", &[("match[]", name)]).await?.success().map(drop)
+}
+
+async fn start_engine(server: &SingleProcess) -> Result<Engine> {
+    let cluster = ClusterHandle::connect(&[server.rpc().to_owned()])?;
+    cluster.wait_ready(TIMEOUT).await?;
+    let config = tricord_proxy::Config { retention: HumanDuration::ZERO, ..tricord_proxy::Config::default() };
+    Ok(Engine::new(config.engine_settings()?, cluster, &Metrics::new(), MemoryBudget::new(1 << 30)))
+}
+
+async fn append_to_deletion_log(engine: &Engine, time_ms: i64, body: &'static str) -> Result<()> {
+    let context = engine.context(Tenant::self_monitoring().into(), now_ms());
+    let journal = Journal::new(engine, &context, "deletions")?;
+    journal.append("deletions", &JournalEntry { time_ms, body: body.into() }).await?;
+    Ok(())
 }
 
 /// Returns whether the series `mistake` and any trace exist.
@@ -103,7 +122,17 @@ async fn restore_repeats_the_deletions_that_later_backups_record() -> Result<()>
     .await?;
     assert_eq!(target.client().with_tenant("scheduled").value("orders", None).await?, 7.0);
 
+    // A backup that cannot read the deletion log fails, is kept, and expires no other backup.
+    append_to_deletion_log(&start_engine(&source).await?, now_ms(), "corrupt").await?;
+    let failed = backup(source.rpc(), &location, &["--keep=1"]).await;
+    ensure!(failed.is_err(), "{failed:?}");
+    let list = run_tricord(&["cluster", "backups", &format!("--in={}", location.display())]).await?;
+    ensure!(list.matches("whole").count() == 2 && list.contains("lacks the deletion log"), "{list}");
+
     let target = start().await?;
+    let error = restore_error(target.rpc(), &first).await?;
+    ensure!(error.contains("lacks the deletion log") && error.contains("--keep-deleted-data"), "{error}");
+
     let from = format!("--from={}", first.display());
     let (tenants, data) = ("--keep-deleted-tenants", "--keep-deleted-data");
     let output =

@@ -40,7 +40,8 @@ pub(crate) struct BackupArguments {
     /// data nodes. The backup then omits rule groups, silences, dashboards and saved views
     #[arg(long, value_name = "HOST:PORT,…", value_delimiter = ',')]
     pub(crate) data_nodes: Vec<String>,
-    /// Skip shards that have no available replica, and unreadable cold storage files, instead of failing
+    /// Skip shards that have no available replica, and unreadable cold storage files, configuration records or
+    /// deletion log, instead of failing
     #[arg(long)]
     partial: bool,
     /// After the backup, keep only this many backups of the cluster. The newest complete backup is

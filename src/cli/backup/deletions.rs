@@ -23,10 +23,11 @@ fn start_engine(cluster: &ClusterHandle) -> Result<Engine> {
     Ok(Engine::new(config.engine_settings()?, cluster.clone(), &Metrics::new(), memory))
 }
 
-/// Returns the deletions that the cluster has recorded. A failure is only reported, because the data is more important.
+/// Returns the deletions that the cluster has recorded. After a failure it returns `None`, so that the backup can still
+/// save the data before it fails.
 pub(super) async fn read(cluster: &ClusterHandle) -> Result<Option<Vec<RecordedDeletion>>> {
     let deletions = deletion_log::read(&start_engine(cluster)?).await.inspect_err(|error| {
-        stderr::print(&format!("tricord: the backup omits the record of deletes and erasures: {error}\n"));
+        stderr::print(&format!("tricord: cannot read the deletion log: {error}\n"));
     });
     Ok(deletions.ok())
 }

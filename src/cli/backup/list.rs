@@ -124,7 +124,7 @@ fn describe_state(manifest: &BackupManifest, stored: &StoredFiles) -> String {
     let cold_files = manifest.missing_cold_files() as u64;
     match manifest.missing.len() as u64 {
         0 if cold_files > 0 => format!("lacks {}", table::format_count(cold_files, "cold file")),
-        0 => "whole".to_owned(),
+        0 => manifest.omission().map_or_else(|| "whole".to_owned(), |omission| format!("lacks {omission}")),
         missing => format!("lacks {}", table::format_count(missing, "shard")),
     }
 }

@@ -36,7 +36,7 @@ pub(crate) struct RestoreArguments {
     /// `tricord cluster backups`)
     #[arg(long, value_name = "LOCATION")]
     from: PathBuf,
-    /// Allow restoring a backup with missing shards or cold storage files
+    /// Allow restoring a backup with missing shards, cold storage files or configuration records
     #[arg(long)]
     partial: bool,
     /// Bring back the tenants whose deletion this backup or a later one records
