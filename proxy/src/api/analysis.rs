@@ -83,7 +83,7 @@ pub(super) async fn analyze_trace(
         let reply = JsonReply::streamed(bytes_writer(body), resources)
             .with_truncation(is_truncated)
             .with_warning(warning);
-        reply.with_missing_shards(missing, context.denies_partial())
+        reply.with_missing_shards(missing, context.allows_partial)
     };
     proxy.observe("trace", query).await.map(TypedReply::from_rendered)
 }

@@ -223,11 +223,6 @@ impl RequestContext {
     pub(super) fn allows_result_cache(&self) -> bool {
         !self.has_no_store_header && matches!(self.params.get("nocache"), "" | "0" | "false")
     }
-
-    /// Returns whether missing shards must fail the request.
-    pub(crate) fn denies_partial(&self) -> bool {
-        !self.allows_partial
-    }
 }
 
 impl FromRequest<Proxy> for RequestContext {

@@ -92,18 +92,18 @@ impl JsonReply {
         self
     }
 
-    /// Reports missing shards in a warning and in headers. Fails instead if a shard is missing and
-    /// `deny_partial` is set.
+    /// Reports missing shards in a warning and in headers. Fails instead unless `allows_partial` is set,
+    /// because the engine does not check the missing shards of cached summaries or of a lookup's tags.
     pub(crate) fn with_missing_shards(
         mut self,
         mut missing: Vec<MissingShard>,
-        deny_partial: bool,
+        allows_partial: bool,
     ) -> Result<Self, Error> {
         // A reply may combine several lookups, each of which reports the same shards.
         missing.sort_unstable();
         missing.dedup();
         if !missing.is_empty() {
-            if deny_partial {
+            if !allows_partial {
                 return Err(Error::Unavailable(describe_missing(&missing)));
             }
             self.annotations.warnings.insert(describe_missing(&missing));
@@ -235,10 +235,10 @@ mod tests {
     fn reports_missing_shards_or_fails_if_partial_results_are_denied() {
         let missing = [17, 3, 17].map(|shard| MissingShard::from(ShardId(shard))).to_vec();
         let text = "partial result: shards 3, 17 have no live replica";
-        let reply = JsonReply::new(b"[]".to_vec()).with_missing_shards(missing.clone(), false).unwrap();
+        let reply = JsonReply::new(b"[]".to_vec()).with_missing_shards(missing.clone(), true).unwrap();
         assert!(reply.annotations.warnings.contains(text));
         assert_eq!(reply.into_response().headers()[MISSING_SHARDS_HEADER], "3,17");
-        let error = JsonReply::default().with_missing_shards(missing, true).err().unwrap();
+        let error = JsonReply::default().with_missing_shards(missing, false).err().unwrap();
         assert_eq!((error.kind().status(), error.to_string()), (503, text.to_owned()));
         let missing = |shard| MissingShard::from(ShardId(shard));
         assert_eq!(describe_missing(&[missing(1)]), "partial result: shard 1 has no live replica");

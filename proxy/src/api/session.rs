@@ -30,7 +30,7 @@ impl MaybePartial for ApiResponse {
 
 /// Returns the query context, with the request's `timeout` and `partial_response` applied.
 pub(super) fn context_with_timeout(proxy: &Proxy, context: &RequestContext) -> Result<QueryContext, Error> {
-    let query_context = proxy.executor_context(context);
+    let query_context = proxy.query_context(context);
     Ok(match context.params.duration("timeout")? {
         Some(ms) => query_context.with_timeout(Duration::from_millis(u64::try_from(ms).unwrap_or(0))),
         None => query_context,
@@ -38,25 +38,18 @@ pub(super) fn context_with_timeout(proxy: &Proxy, context: &RequestContext) -> R
 }
 
 impl Proxy {
-    /// Returns the context for a lookup. It always allows partial results, because a reply
-    /// may combine several results. [`JsonReply::with_missing_shards`] then applies `partial_response` to the
-    /// combined reply.
+    /// Returns the context for the queries of a request, with its `partial_response` applied.
     pub(super) fn query_context(&self, context: &RequestContext) -> QueryContext {
         let clusters = read_clusters(&context.params);
         self.engine()
             .federated_context(context.tenants.clone(), context.now_ms, &clusters)
-            .with_partial_results(true)
+            .with_partial_results(context.allows_partial)
             .with_client_origin()
     }
 
-    /// Returns the context for an executor, which applies `partial_response` to each of its queries.
-    pub(super) fn executor_context(&self, context: &RequestContext) -> QueryContext {
-        self.query_context(context).with_partial_results(!context.denies_partial())
-    }
-
-    /// Like [`Proxy::executor_context`], but uses the result cache unless the request bypasses it.
+    /// Like [`Proxy::query_context`], but uses the result cache unless the request bypasses it.
     pub(super) fn caching_context(&self, context: &RequestContext) -> QueryContext {
-        self.executor_context(context).with_result_cache(context.allows_result_cache())
+        self.query_context(context).with_result_cache(context.allows_result_cache())
     }
 
     /// Waits for a permit to query logs.
@@ -64,7 +57,7 @@ impl Proxy {
         &self,
         context: &RequestContext,
     ) -> Result<LogQueryExecutor<'_>, Error> {
-        LogQueryExecutor::start(self.engine(), self.executor_context(context)).await
+        LogQueryExecutor::start(self.engine(), self.query_context(context)).await
     }
 
     /// Waits for a permit to query spans.
@@ -72,7 +65,7 @@ impl Proxy {
         &self,
         context: &RequestContext,
     ) -> Result<TraceQueryExecutor<'_>, Error> {
-        TraceQueryExecutor::start(self.engine(), self.executor_context(context)).await
+        TraceQueryExecutor::start(self.engine(), self.query_context(context)).await
     }
 
     /// Runs a handler, and records its duration and outcome under `kind`.

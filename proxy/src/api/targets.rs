@@ -66,7 +66,7 @@ async fn collect(
     parts: &Parts,
 ) -> Result<TargetReport, Error> {
     let (mut report, failures) = collector.collect(context.tenants.all(), filter, &parts.headers).await;
-    if context.denies_partial() && !failures.is_empty() {
+    if !context.allows_partial && !failures.is_empty() {
         return Err(Error::Unavailable(failures.join("; ")));
     }
     report.warnings.extend(failures);

@@ -114,7 +114,7 @@ pub(super) fn start_session<'a>(
     context: &RequestContext,
 ) -> Result<CorrelationSession<'a>, Error> {
     context.tenants.single()?;
-    Ok(CorrelationSession::new(proxy.engine(), proxy.executor_context(context)))
+    Ok(CorrelationSession::new(proxy.engine(), proxy.query_context(context)))
 }
 
 /// Renders a result with the warnings of the session that computed it.
@@ -126,5 +126,5 @@ pub(super) fn reply(
     let body = to_json(result)?;
     let outcome = session.finish();
     let reply = outcome.warnings.into_iter().map(Some).fold(JsonReply::new(body), JsonReply::with_warning);
-    reply.with_missing_shards(outcome.missing.into_iter().collect(), context.denies_partial())
+    reply.with_missing_shards(outcome.missing.into_iter().collect(), context.allows_partial)
 }

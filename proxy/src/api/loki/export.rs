@@ -131,7 +131,7 @@ impl LogExport {
             remaining_lines,
             exported_lines: 0,
             cursor: cursor.map(format_cursor),
-            allows_partial: !context.denies_partial(),
+            allows_partial: context.allows_partial,
             missing: vec![],
             resources: QueryResources::default(),
             started: Instant::now(),

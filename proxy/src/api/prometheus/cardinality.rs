@@ -146,7 +146,7 @@ pub(super) async fn label_names(
             "cardinality": list,
         });
         let reply = JsonReply::without_envelope(&fields).with_truncation(names.truncated);
-        reply.with_missing_shards(missing, context.denies_partial())
+        reply.with_missing_shards(missing, context.allows_partial)
     };
     Ok(proxy.observe("cardinality", execute).await?)
 }
@@ -172,7 +172,7 @@ pub(super) async fn label_values(
             labels.push(request.count_series_by_value(&proxy, &context, name, &mut missing).await?);
         }
         let fields = json!({ "series_count_total": total, "labels": labels });
-        JsonReply::without_envelope(&fields).with_missing_shards(missing, context.denies_partial())
+        JsonReply::without_envelope(&fields).with_missing_shards(missing, context.allows_partial)
     };
     Ok(proxy.observe("cardinality", execute).await?)
 }
@@ -198,7 +198,7 @@ pub(super) async fn active_series(
         let reply = JsonReply::streamed(chain(bytes_writer(b"{\"data\":".to_vec()), sets), resources);
         JsonReply { is_bare: true, ..reply }
             .with_truncation(is_truncated)
-            .with_missing_shards(missing, context.denies_partial())
+            .with_missing_shards(missing, context.allows_partial)
     };
     Ok(proxy.observe("cardinality", execute).await?)
 }

@@ -83,7 +83,7 @@ async fn build_explain_reply(
     if let Some(result) = &mut result {
         add_measurements(&mut data, result, micros);
         reply.annotations = std::mem::take(&mut result.annotations);
-        reply = reply.with_missing_shards(std::mem::take(&mut result.missing), context.denies_partial())?;
+        reply = reply.with_missing_shards(std::mem::take(&mut result.missing), context.allows_partial)?;
     }
     reply.data = bytes_writer(data.to_string().into_bytes());
     Ok(reply)

@@ -31,7 +31,7 @@ pub(super) async fn metadata(
             lookup::list_metadata(proxy.engine(), &proxy.query_context(&context), family, limit, per_family)
                 .await?;
         JsonReply::streamed(bytes_writer(metadata_json(&result.value)), result.resources)
-            .with_missing_shards(result.missing, context.denies_partial())
+            .with_missing_shards(result.missing, context.allows_partial)
     };
     Ok(proxy.observe("metadata", execute).await?)
 }
@@ -73,7 +73,7 @@ pub(super) async fn exemplars(
             write_exemplars(out, &labels, &exemplars)
         };
         JsonReply::streamed(array_writer(result.value, write), result.resources)
-            .with_missing_shards(result.missing, context.denies_partial())
+            .with_missing_shards(result.missing, context.allows_partial)
     };
     Ok(proxy.observe("exemplars", execute).await?)
 }

@@ -150,7 +150,7 @@ async fn execute_query(
         annotations,
         ..JsonReply::streamed(render_result(value, request.grid, shape, stats), resources)
     };
-    reply.with_truncation(truncated).with_missing_shards(missing, context.denies_partial())
+    reply.with_truncation(truncated).with_missing_shards(missing, context.allows_partial)
 }
 
 /// Renders the result incrementally while the response is sent.

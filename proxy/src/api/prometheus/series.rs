@@ -38,7 +38,7 @@ pub(super) async fn series(
             result.resources,
         )
         .with_truncation(result.value.truncated)
-        .with_missing_shards(result.missing, context.denies_partial())
+        .with_missing_shards(result.missing, context.allows_partial)
     };
     Ok(proxy.observe("series", execute).await?)
 }
@@ -56,7 +56,7 @@ pub(super) async fn label_names(
             result.resources,
         )
         .with_truncation(result.value.truncated)
-        .with_missing_shards(result.missing, context.denies_partial())
+        .with_missing_shards(result.missing, context.allows_partial)
     };
     Ok(proxy.observe("labels", execute).await?)
 }
@@ -80,7 +80,7 @@ pub(super) async fn label_values(
             result.resources,
         )
         .with_truncation(result.value.truncated)
-        .with_missing_shards(result.missing, context.denies_partial())
+        .with_missing_shards(result.missing, context.allows_partial)
     };
     Ok(proxy.observe("labels", execute).await?)
 }

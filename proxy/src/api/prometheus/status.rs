@@ -153,7 +153,7 @@ pub(super) async fn tsdb_status(
             "memoryInBytesByLabelName": list(&counts.bytes_by_label),
             "seriesCountByLabelValuePair": list(&counts.by_pair),
         });
-        JsonReply::json(&data).with_missing_shards(result.missing, context.denies_partial())
+        JsonReply::json(&data).with_missing_shards(result.missing, context.allows_partial)
     };
     Ok(proxy.observe("status", execute).await?)
 }

@@ -100,7 +100,7 @@ pub(super) async fn dry_run(call: ApiCall, params: RelabelDryRunParams) -> ApiRe
         .await;
         JsonReply::new(to_json(&report)?)
             .with_truncation(report.truncated)
-            .with_missing_shards(result.missing, context.denies_partial())
+            .with_missing_shards(result.missing, context.allows_partial)
     };
     proxy.observe("series", execute).await.map(TypedReply::from_rendered)
 }

@@ -39,7 +39,7 @@ impl RenderedBody {
     pub(super) fn into_reply<R>(self) -> ApiResult<R> {
         let LookupResult { value, missing, resources } = self.0;
         let reply = JsonReply::streamed(bytes_writer(value), resources);
-        reply.with_missing_shards(missing, false).map(TypedReply::from_rendered)
+        reply.with_missing_shards(missing, true).map(TypedReply::from_rendered)
     }
 
     pub(super) fn into_api_response(self, content_type: &'static str) -> ApiResponse {

@@ -122,7 +122,7 @@ async fn explain_query(
     if let Some(execution_stats) = &execution_stats {
         write_stats(execution_stats, &tree, &mut data, scan_stats_json);
     }
-    JsonReply::json(&data).with_missing_shards(missing, context.denies_partial())
+    JsonReply::json(&data).with_missing_shards(missing, context.allows_partial)
 }
 
 fn scan_stats_json(stats: &FragmentStats) -> Value {

@@ -55,7 +55,7 @@ impl TraceLookup {
         not_found: fn(&TraceQueryExecutor<'_>, TraceId) -> Error,
     ) -> Result<Self, Error> {
         let (should_complete, context) =
-            (request.params.flag("complete", false)?, proxy.executor_context(request));
+            (request.params.flag("complete", false)?, proxy.query_context(request));
         let executor = TraceQueryExecutor::start(proxy.engine(), context.clone()).await?;
         let trace = load_trace(proxy, &executor, id).await?;
         if trace.spans.is_empty() {
