@@ -60,7 +60,11 @@ pub(super) async fn repeat(cluster: &ClusterHandle, deletions: Vec<RecordedDelet
     for (tenant, spec) in &specs {
         let mut result = apply(&engine, tenant, spec).await;
         if matches!(result, Err(Error::Execution(_))) {
-            result = clean_tombstones(cluster).await.and(apply(&engine, tenant, spec).await);
+            // A cleanup that fails on one node may still have freed the quota that this deletion needs.
+            if let Err(error) = clean_tombstones(cluster).await {
+                stderr::print(&format!("tricord: cannot clean tombstones: {error}\n"));
+            }
+            result = apply(&engine, tenant, spec).await;
         }
         if let Err(error) = result {
             failures += 1;
