@@ -7,7 +7,7 @@ use tricord_model::{allocation, search_checkpoint};
 use crate::budget::{TextBuilder, WorkBudget};
 use crate::text::to_str_lossy;
 
-/// The number of bytes of text that [`charge_rescans`] counts as one byte of work.
+/// The number of bytes of text that count as one byte of work if a search may read them again.
 const RESCANNED_BYTES_PER_COST: usize = 64;
 
 /// A string constant that was compiled when the template was parsed.
@@ -17,15 +17,11 @@ pub struct CompiledPattern {
     pub(crate) regex: Regex,
 }
 
-/// Charges for finding all matches in a template that has no timeout. The search for each match may read all the
-/// remaining text, as with `a*b|a`.
-pub fn charge_rescans(budget: &WorkBudget, regex: &Regex, text: &[u8]) -> Result<(), String> {
-    let mut remaining = regex.find_iter(text).map(|found| text.len() - found.end());
-    remaining.try_for_each(|bytes| budget.spend(bytes / RESCANNED_BYTES_PER_COST))
-}
-
 /// Returns `text` with every match replaced, built in `out`. If `expand_groups` is set, `replacement` may
 /// refer to capture groups.
+///
+/// The search for each match may read all the remaining text, as with `a*b|a`. A template that has no timeout must
+/// pass `rescan_budget`, which is charged for that.
 #[inline]
 pub fn replace_all(
     out: TextBuilder,
@@ -33,8 +29,9 @@ pub fn replace_all(
     text: &[u8],
     replacement: &[u8],
     expand_groups: bool,
+    rescan_budget: Option<&WorkBudget>,
 ) -> Result<Vec<u8>, String> {
-    replace_matches(out, regex, text, text, replacement, expand_groups)
+    replace_matches(out, regex, text, text, replacement, expand_groups, rescan_budget)
 }
 
 /// Like [`replace_all`], but finds the matches in `haystack` and replaces the same ranges of `text`.
@@ -48,22 +45,28 @@ pub fn replace_matches(
     text: &[u8],
     replacement: &[u8],
     expand_groups: bool,
+    rescan_budget: Option<&WorkBudget>,
 ) -> Result<Vec<u8>, String> {
     search_checkpoint(regex, haystack);
+    let charge_rescan = |from: usize| {
+        allocation::stop_if_abandoned();
+        rescan_budget
+            .map_or(Ok(()), |budget| budget.spend((haystack.len() - from) / RESCANNED_BYTES_PER_COST))
+    };
 
     let mut copied = 0;
     if expand_groups && replacement.contains(&b'$') {
         let replacement = to_str_lossy(replacement);
         for captures in regex.captures_iter(haystack) {
-            allocation::stop_if_abandoned();
             let Some(matched) = captures.get_match() else { continue };
+            charge_rescan(matched.end())?;
             out.push(&text[copied..matched.start()])?;
             expand_replacement(&mut out, &replacement, text, &captures)?;
             copied = matched.end();
         }
     } else {
         for matched in regex.find_iter(haystack) {
-            allocation::stop_if_abandoned();
+            charge_rescan(matched.end())?;
             out.push(&text[copied..matched.start()])?;
             out.push(replacement)?;
             copied = matched.end();

@@ -12,7 +12,7 @@ use std::collections::HashMap;
 use std::rc::Rc;
 
 use tricord_template::dialect::{FunctionArgs, FunctionResult, NativeFunction};
-use tricord_template::pattern::{charge_rescans, replace_matches};
+use tricord_template::pattern::replace_matches;
 use tricord_template::text::{GoString, to_str_lossy};
 use tricord_template::value::Value;
 
@@ -108,7 +108,6 @@ pub(super) fn call<'a>(
 fn replace_in_shadow<'a>(env: &Env<'a>, args: &FunctionArgs<'a>) -> FunctionResult<'a> {
     let (replacement, shadow) = (to_shadow(env, args.get(1))?, to_shadow(env, args.get(2))?);
     let regex = env.regex(args.get(0))?;
-    charge_rescans(&env.budget, &regex, args.text(2))?;
     env.text_result(replace_matches(
         env.builder(),
         &regex,
@@ -116,6 +115,7 @@ fn replace_in_shadow<'a>(env: &Env<'a>, args: &FunctionArgs<'a>) -> FunctionResu
         shadow.bytes(),
         replacement.bytes(),
         true,
+        Some(&env.budget),
     )?)
 }
 

@@ -22,5 +22,5 @@ pub(super) static FUNCTIONS: &[Function] = &[
 
 fn replace(env: &Env<'_>, args: &FunctionArgs<'_>, expand_groups: bool) -> FunctionResult<'static> {
     let regex = env.regex(args.get(0))?;
-    env.text_result(replace_all(env.builder(), &regex, args.text(1), args.text(2), expand_groups)?)
+    env.text_result(replace_all(env.builder(), &regex, args.text(1), args.text(2), expand_groups, None)?)
 }

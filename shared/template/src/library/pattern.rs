@@ -6,7 +6,7 @@ use regex_automata::meta::Regex;
 
 use crate::dialect::{Dialect, FunctionArgs, FunctionEnv, FunctionResult, ParameterType, TemplateFunction};
 use crate::escape::{can_backquote, quote};
-use crate::pattern::{charge_rescans, replace_all};
+use crate::pattern::replace_all;
 use crate::text::to_str_lossy;
 use crate::value::Value;
 
@@ -48,7 +48,13 @@ fn replace<'a, D: Dialect>(env: &FunctionEnv<'a, D>, args: FunctionArgs<'a>) -> 
         let quoted = if can_backquote(&source) { format!("`{source}`") } else { quote(pattern, '"', false) };
         format!("regexp: Compile({quoted}): {reason}")
     })?;
-    charge_rescans(&env.budget, &regex, text)?;
     let replacement = to_str_lossy(args.text(1));
-    env.text_result(replace_all(env.builder(), &regex, text, replacement.as_bytes(), true)?)
+    env.text_result(replace_all(
+        env.builder(),
+        &regex,
+        text,
+        replacement.as_bytes(),
+        true,
+        Some(&env.budget),
+    )?)
 }
