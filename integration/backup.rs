@@ -74,7 +74,7 @@ fn sorted_entries(dir: &Path) -> Result<Vec<PathBuf>> {
 }
 
 /// Returns the directories of all backups in a location.
-fn backup_dirs(location: &Path) -> Result<Vec<PathBuf>> {
+pub(crate) fn backup_dirs(location: &Path) -> Result<Vec<PathBuf>> {
     Ok(sorted_entries(location)?.into_iter().filter(|path| path.is_dir()).collect())
 }
 

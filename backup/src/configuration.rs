@@ -5,9 +5,11 @@ use std::time::Duration;
 
 use anyhow::Result;
 use serde::{Deserialize, Serialize};
-use tricord_metadata_client::namespaces::{NOTIFICATIONS, Namespace, RETENTION, RULE_GROUPS};
+use tricord_metadata_client::namespaces::{NOTIFICATIONS, Namespace, RETENTION, RULE_GROUPS, USERS};
 use tricord_metadata_client::{ClusterHandle, RecordChange, RuleKey, StoredRetention};
 use tricord_model::Tenant;
+
+use crate::progress::ProgressReporter;
 
 /// The value of each record, by collection and key.
 type RecordsByCollection = BTreeMap<String, BTreeMap<String, String>>;
@@ -65,6 +67,23 @@ impl ConfigurationBackup {
             }
         }
         Ok(())
+    }
+
+    /// Removes the users that `later` lacks, and gives the others their later password and role. The last administrator
+    /// cannot be deleted, so a backup without any users has not read them.
+    pub(crate) fn update_users(&mut self, later: &Self, reporter: ProgressReporter) {
+        let collection = USERS.collection(&Tenant::default());
+        let Some(users) = self.collections.get_mut(&collection) else { return };
+        let Some(later_users) = later.collections.get(&collection) else { return };
+
+        users.retain(|name, record| {
+            let Some(later_record) = later_users.get(name) else {
+                reporter.report_message(format!("user {name} is skipped: it was deleted after the backup"));
+                return false;
+            };
+            record.clone_from(later_record);
+            true
+        });
     }
 
     /// Returns a warning if the cluster was started with a shorter retention than that of the backup.

@@ -1,11 +1,11 @@
-//! Finds the deletions that followed a backup, so that its restore does not bring back tenants or data.
+//! Finds the deletions that followed a backup, so that its restore does not bring back tenants, data or credentials.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context, Error, Result, anyhow, ensure};
 use tricord_metadata_client::ClusterHandle;
-use tricord_model::RecordedDeletion;
+use tricord_model::{RecordedDeletion, SignInRequirement, TokenCredential, TokenCredentials};
 use tricord_object_storage::StorageLocation;
 use tricord_routing::{TenantDeletion, TenantDeletions};
 use tricord_wire::proto::metadata::DeleteTenantRequest;
@@ -27,13 +27,14 @@ pub(crate) struct LaterDeletions {
 
 impl LaterDeletions {
     /// Returns the deletions of tenants that `restored` or a later backup of its cluster records, and the deletes and
-    /// erasures that only a later backup records.
+    /// erasures that only a later backup records. Unless `keeps_data` is set, also removes from `restored` the tokens and users
+    /// that a later backup no longer has.
     ///
     /// # Errors
     /// If some of the deletions are unknown, unless `keeps_data` is set.
     pub(crate) async fn find(
         location: &StorageLocation,
-        restored: &BackupManifest,
+        restored: &mut BackupManifest,
         keeps_data: bool,
         reporter: ProgressReporter,
     ) -> Result<Self> {
@@ -48,6 +49,11 @@ impl LaterDeletions {
                 errors.push(anyhow!("backup {name} lacks {omission}"));
             }
 
+            if !keeps_data {
+                repeat_revocations(&mut restored.credentials, &later.credentials, reporter);
+                restored.configuration.update_users(&later.configuration, reporter);
+            }
+
             // A scheduled deletion may have been canceled. A finished one counts even if its name was released.
             deletions.tenants.retain(|_, deletion| deletion.has_started());
             deletions.tenants = later.tenant_deletions.into_iter().chain(deletions.tenants).collect();
@@ -58,7 +64,7 @@ impl LaterDeletions {
             let message = format!("cannot check later backups for deletions: {error:#}");
             ensure!(
                 keeps_data,
-                "{message}; use --keep-deleted-data to restore anyway, which may bring back deleted data and tenants"
+                "{message}; use --keep-deleted-data to restore anyway, which may bring back deleted data, tenants and credentials"
             );
             reporter.report_message(message);
         }
@@ -93,6 +99,28 @@ impl LaterDeletions {
             ));
         }
     }
+}
+
+/// Removes the tokens and secrets that `later` lacks, and gives the remaining tokens their later permissions.
+fn repeat_revocations(tokens: &mut TokenCredentials, later: &TokenCredentials, reporter: ProgressReporter) {
+    tokens.retain(|name, token| {
+        match later.get(name) {
+            Some(later_token) => {
+                let mut secrets = later_token.secrets.clone();
+                secrets.retain(|hash, _| token.secrets.contains_key(hash));
+                *token = TokenCredential { secrets, ..later_token.clone() };
+            }
+            // Revoking this token would open the restored data to everyone.
+            None if SignInRequirement::from_token(token).is_some() => {}
+            None => token.secrets.clear(),
+        }
+
+        let is_revoked = token.secrets.is_empty();
+        if is_revoked {
+            reporter.report_message(format!("token {name} is skipped: it was revoked after the backup"));
+        }
+        !is_revoked
+    });
 }
 
 /// Returns the names of the backups of the same cluster that follow `restored`, oldest first, and the errors that may have

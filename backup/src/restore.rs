@@ -39,7 +39,7 @@ pub struct RestoreOptions {
     pub allow_approximate: bool,
     /// Do not repeat the deletions of tenants that the backups record.
     pub keep_deleted_tenants: bool,
-    /// Do not repeat the deletes and erasures that later backups record, and proceed if those backups are unreadable.
+    /// Do not repeat the deletes, erasures and revocations that later backups record, and proceed if those backups are unreadable.
     pub keep_deleted_data: bool,
     /// Rate limit for sending data, or 0 for none.
     pub max_bytes_per_s: u64,
@@ -66,7 +66,7 @@ struct RestoreJob<'a> {
 /// resumes an interrupted restore. If the cluster has another shard count than the backup, `new_resharder` is called
 /// with the cluster's shard map and the backup's shard count. `delete_data` must repeat the given deletes and erasures.
 ///
-/// Returns the manifest, without the shards that were skipped.
+/// Returns the manifest, without the shards, tokens and users that were skipped.
 pub async fn restore_backup(
     cluster: &ClusterHandle,
     from: &StorageLocation,
@@ -88,11 +88,11 @@ async fn restore_pinned(
     delete_data: impl AsyncFnOnce(Vec<RecordedDeletion>) -> Result<()>,
 ) -> Result<BackupManifest> {
     let RestoreOptions { allow_partial, max_bytes_per_s, replication_timeout, timeout, .. } = options;
-    let (location, manifest) = repository::find_backup(from, reporter).await?;
+    let (location, mut manifest) = repository::find_backup(from, reporter).await?;
     check_contents(&manifest, allow_partial, reporter)?;
 
     let mut deletions =
-        LaterDeletions::find(&location, &manifest, options.keep_deleted_data, reporter).await?;
+        LaterDeletions::find(&location, &mut manifest, options.keep_deleted_data, reporter).await?;
     deletions.select(options.keep_deleted_tenants, options.keep_deleted_data, reporter);
 
     let ready = cluster.wait_ready(timeout).await;

@@ -82,6 +82,18 @@ async fn restore_repeats_the_deletions_that_later_backups_record() -> Result<()>
     for tenant in ["deleted", "scheduled"] {
         source.client().with_tenant(tenant).import("orders 7\n").await?;
     }
+    for token in ["leaked", "trusted"] {
+        run_tricord(&[
+            "tenant",
+            "token",
+            token,
+            "--tenants=shop",
+            "--rights=read",
+            "--metadata",
+            source.rpc(),
+        ])
+        .await?;
+    }
     let client = source.client();
     client.import("rewritten 1\n").await?;
     delete_series(&client, "rewritten").await?;
@@ -95,6 +107,7 @@ async fn restore_repeats_the_deletions_that_later_backups_record() -> Result<()>
     for (tenant, grace) in [("deleted", "--grace=0s"), ("scheduled", "--grace=1d")] {
         run_tricord(&["tenant", "delete", tenant, grace, "--yes", "--metadata", source.rpc()]).await?;
     }
+    run_tricord(&["tenant", "revoke", "leaked", "--metadata", source.rpc()]).await?;
     delete_series(&client, "mistake").await?;
     client.post_form("/api/v1/admin/traces/erase", &[("q", "{}")]).await?.success()?;
     backup(source.rpc(), &location, &[]).await?;
@@ -111,6 +124,8 @@ async fn restore_repeats_the_deletions_that_later_backups_record() -> Result<()>
     restore(target.rpc(), &first).await?;
     assert_eq!(find_deleted_data(&target.client()).await?, (false, false));
     assert_eq!(target.client().value("rewritten", None).await?, 2.0, "an earlier delete was repeated");
+    let tokens = run_tricord(&["tenant", "tokens", "--metadata", target.rpc()]).await?;
+    ensure!(tokens.contains("trusted") && !tokens.contains("leaked"), "{tokens}");
     eventually(TIMEOUT, || async {
         let list = run_tricord(&["tenant", "list", "--metadata", target.rpc()]).await?;
         ensure!(
@@ -138,6 +153,8 @@ async fn restore_repeats_the_deletions_that_later_backups_record() -> Result<()>
     let output =
         run_tricord(&["cluster", "restore", &from, tenants, data, "--metadata", target.rpc()]).await?;
     assert_eq!(find_deleted_data(&target.client()).await?, (true, true));
+    let tokens = run_tricord(&["tenant", "tokens", "--metadata", target.rpc()]).await?;
+    ensure!(tokens.contains("leaked"), "{tokens}");
     let list = run_tricord(&["tenant", "list", "--metadata", target.rpc()]).await?;
     ensure!(!list.contains("will be deleted"), "{output}{list}");
     assert_eq!(target.client().with_tenant("deleted").value("orders", None).await?, 7.0);

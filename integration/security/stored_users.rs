@@ -10,7 +10,7 @@ use tricord_testkit::{SingleProcess, TestClient, eventually};
 use super::browsers::send;
 use super::sessions::QUERY_PATH;
 use crate::BINARY;
-use crate::backup::{backup, restore};
+use crate::backup::{backup, backup_dirs, restore};
 use crate::faults::run_tricord;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -124,13 +124,23 @@ async fn sign_in_survives_a_kill_and_a_restore_until_it_is_revoked() -> Result<(
     eventually(TIMEOUT, || check_query_status(&owner, 200)).await?;
 
     let location = tricord.dir().join("backup");
+    owner.post_json(GUEST, &json!({"role": "viewer", "tenants": ["default"]})).await?.success()?;
     backup(tricord.rpc(), &location, &[]).await?;
+    let first = backup_dirs(&location)?.pop().context("no backup")?;
+
+    // A restore repeats the deletion of a user, but does not turn sign-in off.
+    owner.request("DELETE", GUEST, "").await?.success()?;
+    run_tricord(&["tenant", "revoke", "sign-in", "--metadata", tricord.rpc()]).await?;
+    backup(tricord.rpc(), &location, &[]).await?;
+
     let target = SingleProcess::start(BINARY).await?;
-    restore(target.rpc(), &location).await?;
+    restore(target.rpc(), &first).await?;
     let anonymous = target.client();
     let owner = target.client().with_basic_auth("owner", PASSWORD);
     eventually(TIMEOUT, || check_query_status(&anonymous, 401)).await?;
     eventually(TIMEOUT, || check_query_status(&owner, 200)).await?;
+    let users = owner.get_json("/api/v1/admin/users", &[]).await?.to_string();
+    ensure!(users.contains("owner") && !users.contains("guest"), "{users}");
 
     run_tricord(&["tenant", "revoke", "sign-in", "--metadata", target.rpc()]).await?;
     eventually(TIMEOUT, || check_query_status(&anonymous, 200)).await

@@ -42,7 +42,7 @@ pub(crate) struct RestoreArguments {
     /// Bring back the tenants whose deletion this backup or a later one records
     #[arg(long)]
     keep_deleted_tenants: bool,
-    /// Bring back the data whose delete or erasure a later backup records, and proceed if later backups are unreadable
+    /// Bring back the data, tokens and users whose removal a later backup records, and proceed if later backups are unreadable
     #[arg(long)]
     keep_deleted_data: bool,
     /// With another shard count, accept that counts and averages over downsampled metrics and sampled traces change
