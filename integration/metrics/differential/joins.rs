@@ -29,7 +29,7 @@ const NO_STATS: (&str, &str) = ("stats", "");
 const LIMIT: (&str, &str) = ("limit", "2");
 
 /// Queries whose errors or annotations a careless pushdown would lose.
-const FIXED_QUERIES: [&str; 15] = [
+const FIXED_QUERIES: [&str; 17] = [
     "sum by (kind) (memory * on (namespace, pod) group_left (kind) pod_info)",
     "sum by (pod) (memory)",
     // The duplicates have no match on the other side.
@@ -49,6 +49,9 @@ const FIXED_QUERIES: [&str; 15] = [
     "sum by (kind) (memory * on (pod) group_left (kind) pod_info) and on (kind) topk(2, count by (kind) (pod_info @ end()))",
     "max_over_time(sum by (kind) (memory * on (pod) group_left (kind) pod_info)[20m:4m])",
     "count(avg_over_time((memory * on (pod) group_left (kind) pod_info)[6h:4m] offset 1h))",
+    // Roots whose slices are not columns.
+    "scalar(sum(memory * on (namespace, pod) group_left (kind) pod_info))",
+    r#"count_values("v", round(memory * on (pod) group_left (kind) pod_info))"#,
 ];
 const MANY_SIDES: [&str; 6] = [
     "memory",

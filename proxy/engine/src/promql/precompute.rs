@@ -75,7 +75,7 @@ pub(super) fn find_precomputations<'a>(
 }
 
 /// Returns whether the value of `expr` consists of columns if it is the root of a query.
-pub(super) fn has_columns(expr: &Expr) -> bool {
+fn has_columns(expr: &Expr) -> bool {
     let is_count_values = matches!(&expr.without_parens().kind,
         ExprKind::Aggregate(aggregate) if aggregate.op == AggregateOp::CountValues);
     !is_count_values && expr.value_type() == ValueType::Vector

@@ -15,7 +15,7 @@ use tricord_promql::value::{ABSENT, EvalGrid, QueryValue, SeriesColumn, is_absen
 use tricord_runtime::fair_scheduler;
 
 use super::history::sum_history_ms;
-use super::precompute::{Precomputation, find_precomputations, has_columns};
+use super::precompute::{Precomputation, find_precomputations};
 use super::{PreparedQuery, QueryRequest, QueryResult, evaluate_slice, plan_query};
 use crate::error::Error;
 use crate::merge::promql::{FIRST_PRECOMPUTED_ID, count_series};
@@ -57,8 +57,7 @@ pub(super) async fn evaluate_in_slices(
 
     let total_steps = grid.steps();
     let is_long = grid.end_ms.saturating_sub(grid.start_ms) >= MIN_SLICE_MS;
-    let is_sliceable = allows_slices && is_long && has_columns(&request.expr);
-    let history_ms = if is_sliceable { history_ms(&request.expr, options) } else { None };
+    let history_ms = if allows_slices && is_long { history_ms(&request.expr, options) } else { None };
     let min_steps = history_ms.map(|history_ms| min_slice_steps(history_ms, grid));
     let min_steps = min_steps.filter(|steps| 2 * steps <= total_steps).unwrap_or(total_steps);
     let max_bytes = (query.engine.memory().limit() / SLICE_MEMORY_DIVISOR).clamp(1, MAX_SLICE_BYTES);
@@ -86,7 +85,7 @@ pub(super) async fn evaluate_in_slices(
             Some(_) if is_whole => return Ok(()),
             Some(bytes) => {
                 let value = std::mem::replace(&mut output.value, QueryValue::Vector(vec![]));
-                series = tricord_runtime::blocking(move || series.add(value, first_step)).await;
+                series = tricord_runtime::blocking(move || series.add(value, grid, first_step)).await;
                 first_step += steps;
 
                 // The next slice reads the end of this one again, which must not count twice.
@@ -206,9 +205,12 @@ fn sub_grid(grid: EvalGrid, first_step: usize, steps: usize) -> EvalGrid {
 }
 
 /// The values of one series in one slice, from its first to its last step.
+#[derive(Default)]
 struct StepRun {
     first_step: usize,
     floats: Vec<f64>,
+    /// Replaces `floats` if the slice is sparse. The steps are those of the whole query.
+    sparse_floats: Vec<(usize, f64)>,
     /// The steps are those of the whole query.
     histograms: Vec<(u32, Arc<FloatHistogram>)>,
 }
@@ -219,12 +221,37 @@ struct SeriesAccumulator {
     series: HashMap<Labels, Vec<StepRun>>,
     /// The total length of all runs.
     cell_count: usize,
+    /// Whether a slice was sparse, which only happens with `count_values` at the root. All callers accept that.
+    has_sparse_slice: bool,
+    /// The values of a scalar query, which has no series.
+    scalars: Vec<f64>,
 }
 
 impl SeriesAccumulator {
-    /// Appends the result of the slice that starts at `first_step`.
-    fn add(mut self, value: QueryValue, first_step: usize) -> Self {
-        let QueryValue::Vector(columns) = value else { return self };
+    /// Appends the result of the slice that starts at `first_step` of the query's `grid`.
+    fn add(mut self, value: QueryValue, grid: EvalGrid, first_step: usize) -> Self {
+        match value {
+            QueryValue::Vector(columns) => self.add_columns(columns, first_step),
+            QueryValue::Matrix(series) => self.add_sparse(series, grid),
+            QueryValue::Scalar(values) => self.scalars.extend(values),
+            QueryValue::String(_) => {}
+        }
+        self
+    }
+
+    fn add_sparse(&mut self, series: Vec<(Labels, SeriesPoints)>, grid: EvalGrid) {
+        self.has_sparse_slice = true;
+        for (labels, points) in series {
+            allocation::checkpoint();
+            let steps = points.t_ms.iter().map(|t_ms| ((t_ms - grid.start_ms) / grid.step_ms) as usize);
+            let sparse_floats = steps.zip(points.floats.iter().copied()).collect();
+
+            self.cell_count += points.len();
+            self.series.entry(labels).or_default().push(StepRun { sparse_floats, ..StepRun::default() });
+        }
+    }
+
+    fn add_columns(&mut self, columns: Vec<SeriesColumn>, first_step: usize) {
         for SeriesColumn { labels, floats, mut histograms, .. } in columns {
             allocation::checkpoint();
             let end = floats.iter().rposition(|float| !is_absent(*float)).map_or(0, |last| last + 1);
@@ -232,11 +259,10 @@ impl SeriesAccumulator {
             histograms.iter_mut().for_each(|(step, _)| *step += first_step as u32);
 
             self.cell_count += end - start + histograms.len();
-            let run =
-                StepRun { first_step: first_step + start, floats: floats[start..end].to_vec(), histograms };
+            let floats = floats[start..end].to_vec();
+            let run = StepRun { first_step: first_step + start, floats, histograms, ..StepRun::default() };
             self.series.entry(labels).or_default().push(run);
         }
-        self
     }
 
     fn estimate_bytes(&self) -> u64 {
@@ -245,6 +271,11 @@ impl SeriesAccumulator {
 
     /// Returns the series, sorted by labels. A small result always consists of columns, so that it can be cached.
     fn finish(self, grid: EvalGrid, allows_sparse: bool) -> QueryValue {
+        if !self.scalars.is_empty() {
+            return QueryValue::Scalar(self.scalars);
+        }
+
+        let allows_sparse = allows_sparse || self.has_sparse_slice;
         let all_cells = self.series.len() * grid.steps();
         let is_large = (all_cells * size_of::<f64>()) as u64 > MAX_SLICE_BYTES;
         let is_sparse = allows_sparse && is_large && self.cell_count < all_cells / SPARSE_DIVISOR;
@@ -264,6 +295,9 @@ fn to_column(labels: Labels, runs: Vec<StepRun>, grid: EvalGrid) -> SeriesColumn
     for run in runs {
         column.floats[run.first_step..][..run.floats.len()].copy_from_slice(&run.floats);
         column.histograms.extend(run.histograms);
+        for (step, float) in run.sparse_floats {
+            column.floats[step] = float;
+        }
     }
     column
 }
