@@ -67,7 +67,8 @@ impl BackupDirectory {
 pub struct StoredFiles(HashMap<String, u64>);
 
 impl StoredFiles {
-    fn new(directories: &[BackupDirectory]) -> Self {
+    /// Collects the files of a listing from [`list_backups`].
+    pub fn new(directories: &[BackupDirectory]) -> Self {
         let sizes = directories.iter().flat_map(|directory| {
             directory.files.iter().map(|file| (format!("{}/{}", directory.name, file.name), file.bytes))
         });

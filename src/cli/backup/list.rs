@@ -75,8 +75,7 @@ impl BackupRow {
 pub(crate) async fn run(arguments: &ListArguments) -> Result<()> {
     let location = open_location(&arguments.location)?;
     let backups = list_backups(&location).await?;
-    // This listing comes second, so it has the files of every backup that had finished before the first.
-    let stored = StoredFiles::list(&location).await?;
+    let stored = StoredFiles::new(&backups);
 
     let mut rows = Vec::new();
     for backup in backups {
@@ -99,6 +98,7 @@ pub(crate) async fn run(arguments: &ListArguments) -> Result<()> {
     if rows.is_empty()
         && let Some(manifest) = BackupManifest::find(&location, "").await?
     {
+        let stored = StoredFiles::list(&location).await?;
         rows.push(BackupRow::new(".", describe_state(&manifest, &stored), Some(manifest)));
     }
     table::print(&match rows.as_slice() {
