@@ -244,8 +244,9 @@ async fn quotes_follow_deletes_erasures_and_retention() -> Result<()> {
         assert_eq!(quotes(&erasing, r#"\"…\""#).await?, is_redacted);
     }
 
-    let automatic = "incident-20260304-1402-9f3c07";
-    let snapshot = [("name", automatic), ("service", "shop"), ("start", start.as_str())];
+    // A user's snapshot does not expire, even with a name like that of an incident's.
+    let name = "incident-20260304-1402-9f3c07";
+    let snapshot = [("name", name), ("service", "shop"), ("start", start.as_str())];
     expiring.post_form("/api/v1/snapshots", &snapshot).await?.success()?;
     ensure!(quotes(&expiring, SECRET).await?);
 
@@ -257,14 +258,14 @@ async fn quotes_follow_deletes_erasures_and_retention() -> Result<()> {
     })
     .await?;
 
-    let read = async |name: &str| {
-        let parameters = [("query", r#"{service_name="shop"}"#), ("snapshot", name)];
-        anyhow::Ok(expiring.get("/loki/api/v1/query_range", &parameters).await?.status)
-    };
-    assert_eq!(read(automatic).await?, 404);
-    expiring.post_form("/api/v1/snapshots", &[("name", "kept"), ("rename", automatic)]).await?.success()?;
-    assert_eq!(read("kept").await?, 200);
+    assert_eq!(query_snapshot(&expiring, name).await?, 200);
     Ok(())
+}
+
+/// Returns the status of a query in the snapshot `name`.
+async fn query_snapshot(client: &TestClient, name: &str) -> Result<u16> {
+    let parameters = [("query", r#"{service_name="shop"}"#), ("snapshot", name)];
+    Ok(client.get("/loki/api/v1/query_range", &parameters).await?.status)
 }
 
 /// Writes a target that is down during `outage_s`, in seconds from now, and one that is always up.
@@ -302,24 +303,47 @@ async fn an_incident_opens_and_keeps_a_snapshot_without_rules_and_notifies_only_
         "{alert}"
     );
 
-    // This tenant's incident has been open for long enough to be preserved.
-    let other = server.client().with_tenant("other");
+    // The incidents of these tenants have been open for long enough to be preserved.
+    let [expiring, keeping] = ["expiring", "keeping"].map(|tenant| server.client().with_tenant(tenant));
     let app = LibraryApp::new(LibraryFault::Exception);
     server.terminate().await?;
     server.restart_with(&["--rules-inspection-interval=0s"]).await?;
-    app.write(&other).await?;
-    let id = replay(&other, &app).await?.first().context("no incident")?["id"].clone();
+    let open_incident = async |client: &TestClient| {
+        app.write(client).await?;
+        let open = replay(client, &app).await?;
+        let id = open.first().and_then(|incident| incident["id"].as_str()).context("no incident")?;
+        anyhow::Ok(format!("incident-{id}"))
+    };
+    let expired = open_incident(&expiring).await?;
+    let renamed = open_incident(&keeping).await?;
     server.terminate().await?;
     server.restart_with(&["--rules-inspection-interval=1s"]).await?;
 
-    // The tenant is found although it sends no new data.
-    let name = eventually(START_TIMEOUT, || async {
-        let incident =
-            list(&other).await?.into_iter().find(|incident| incident["id"] == id).context("no incident")?;
-        incident["snapshot"].as_str().map(str::to_owned).with_context(|| format!("no snapshot: {incident}"))
-    });
-    let snapshot = other.get_json(&format!("/api/v1/snapshots/{}", name.await?), &[]).await?;
+    // The tenants are found although they send no new data.
+    eventually(START_TIMEOUT, || async {
+        for (client, name) in [(&expiring, &expired), (&keeping, &renamed)] {
+            let incidents = list(client).await?;
+            ensure!(incidents.iter().any(|incident| incident["snapshot"] == name.as_str()), "{incidents:?}");
+        }
+        Ok(())
+    })
+    .await?;
+    let path = format!("/api/v1/snapshots/{expired}");
+    let snapshot = expiring.get_json(&path, &[]).await?;
     ensure!(snapshot["data"]["size"]["spans"].as_u64() > Some(0), "{snapshot}");
+
+    server.terminate().await?;
+    server.restart_with(&["--retention=5m"]).await?;
+    eventually(START_TIMEOUT, || async {
+        ensure!(query_snapshot(&keeping, &renamed).await? == 404, "the snapshot has not expired");
+        Ok(())
+    })
+    .await?;
+    keeping
+        .post_form("/api/v1/snapshots", &[("name", "kept"), ("rename", renamed.as_str())])
+        .await?
+        .success()?;
+    assert_eq!(query_snapshot(&keeping, "kept").await?, 200);
     Ok(())
 }
 

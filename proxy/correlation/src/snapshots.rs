@@ -39,6 +39,8 @@ const COPY_GRACE_PERIOD_MS: i64 = 60_000;
 pub struct SnapshotRequest {
     /// The name by which queries refer to the snapshot.
     pub name: String,
+    /// Whether an incident or a hook makes the request, which subjects the snapshot to retention.
+    pub is_automatic: bool,
     /// The service names.
     pub services: Vec<String>,
     /// The namespace of the services, or empty for all namespaces.
@@ -98,6 +100,7 @@ impl SnapshotRequest {
             name: self.name,
             id: format!("snapshot-{:016x}", rand::random::<u64>()),
             state: SnapshotState::Copying,
+            is_automatic: Some(self.is_automatic),
             services: self.services,
             namespace: self.namespace,
             environment: self.environment,
@@ -232,7 +235,7 @@ pub async fn rename(
         SnapshotState::Incomplete => SnapshotState::Incomplete,
         SnapshotState::Ready | SnapshotState::Expired => SnapshotState::Ready,
     };
-    let renamed = Snapshot { name: new_name, state, ..snapshot };
+    let renamed = Snapshot { name: new_name, state, is_automatic: Some(false), ..snapshot };
     store.put(&renamed).await?;
     Ok(renamed)
 }
@@ -289,12 +292,16 @@ fn still_copying(name: &str) -> Error {
 
 #[cfg(test)]
 mod tests {
-    use super::document::state_at;
+    use serde_json::json;
+    use tricord_api::types::incidents::Incident;
+
+    use super::document::{is_created_by, state_at};
     use super::*;
 
     fn request(name: &str) -> SnapshotRequest {
         SnapshotRequest {
             name: name.to_owned(),
+            is_automatic: false,
             services: vec!["cart".to_owned()],
             namespace: String::new(),
             environment: String::new(),
@@ -330,20 +337,37 @@ mod tests {
 
     #[test]
     fn only_automatic_snapshots_expire() {
-        let hook = format!("hook-{}", "0f".repeat(16));
-        let retried_hook = format!("{hook}-2");
-        for (name, expected) in [
-            ("incident-20260304-1402-9f3c07", SnapshotState::Expired),
-            (hook.as_str(), SnapshotState::Expired),
-            (retried_hook.as_str(), SnapshotState::Expired),
-            ("incident-20260304-1402-review", SnapshotState::Ready),
-            ("incident-4711", SnapshotState::Ready),
-            ("hook-1", SnapshotState::Ready),
+        for (is_automatic, expected) in [
+            (Some(true), SnapshotState::Expired),
+            (Some(false), SnapshotState::Ready),
+            (None, SnapshotState::Ready),
         ] {
-            let snapshot = Snapshot { state: SnapshotState::Ready, ..request(name).into_snapshot(0) };
-            assert_eq!(state_at(&snapshot, 0, 1_000), SnapshotState::Ready, "{name}");
-            assert_eq!(state_at(&snapshot, 0, 1_001), expected, "{name}");
+            let created = request("incident-20260304-1402-9f3c07").into_snapshot(0);
+            let snapshot = Snapshot { state: SnapshotState::Ready, is_automatic, ..created };
+            assert_eq!(state_at(&snapshot, 0, 1_000), SnapshotState::Ready, "{is_automatic:?}");
+            assert_eq!(state_at(&snapshot, 0, 1_001), expected, "{is_automatic:?}");
         }
+    }
+
+    #[test]
+    fn incident_identifies_only_its_own_snapshot() {
+        let cause = json!({
+            "kind": "harm", "entity": {"kind": "service", "name": "cart"}, "severity": "critical",
+            "summary": "", "symptom": "", "evidence": [],
+        });
+        let stored = json!({
+            "id": "1", "status": "open", "severity": "critical", "summary": "", "onset": 601, "opened": 601,
+            "cause": cause, "related": [], "affected": [], "alerts": [], "changes": [],
+            "snapshot": "incident-1", "baseline": request("a").period,
+            "timeline": [{"time": 900, "kind": "snapshot", "text": ""}],
+        });
+        let incident: Incident = serde_json::from_value(stored).unwrap();
+
+        let own = request("incident-1").into_snapshot(900_000);
+        assert!(is_created_by(&own, &incident));
+        assert!(!is_created_by(&Snapshot { start_s: 0, ..own.clone() }, &incident));
+        assert!(!is_created_by(&Snapshot { created_s: 901, ..own.clone() }, &incident));
+        assert!(!is_created_by(&own, &Incident { snapshot: None, ..incident }));
     }
 
     #[test]

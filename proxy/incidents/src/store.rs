@@ -2,14 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use tricord_api::types::incidents::Incident;
+use tricord_api::types::incidents::{INCIDENT_DOCUMENT_KIND as DOCUMENT_KIND, Incident};
 use tricord_correlation::session::CorrelationSession;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::edit_lock::Precondition;
 
 use crate::quotes;
 
-const DOCUMENT_KIND: &str = "incidents";
 /// With more incidents, the one that was resolved first is deleted for each new one.
 const MAX_INCIDENTS: usize = 500;
 

@@ -126,6 +126,7 @@ fn snapshot_request(
     };
     Ok(SnapshotRequest {
         name,
+        is_automatic: true,
         services: services.iter().map(|service| service.name.clone()).collect(),
         namespace: shared(|service| &service.namespace),
         environment: shared(|service| &service.environment),

@@ -1,5 +1,6 @@
 //! Stores the description of a snapshot as a document of the tenant.
 
+use tricord_api::types::incidents::{INCIDENT_DOCUMENT_KIND, Incident, IncidentEventKind};
 use tricord_api::types::snapshots::{Snapshot, SnapshotState};
 use tricord_model::{DeletionSpec, Tenant};
 use tricord_proxy_engine::delete::delete_unchecked;
@@ -15,13 +16,21 @@ pub(super) fn archive_tenant(snapshot: &Snapshot, owner: &Tenant) -> Result<Tena
     owner.archive(&snapshot.id).map_err(|error| Error::Internal(error.to_string()))
 }
 
-/// Returns whether a snapshot has the name that an incident or a hook gives it, and starts before `cutoff_ms`.
+/// Returns whether a snapshot is subject to retention and starts before `cutoff_ms`.
 pub(super) fn is_automatic_before(snapshot: &Snapshot, cutoff_ms: i64) -> bool {
-    let Some((prefix, id)) = snapshot.name.split_once('-') else { return false };
-    let lengths: Vec<usize> = id.split('-').map(str::len).collect();
-    let is_automatic = id.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-')
-        && matches!((prefix, lengths.as_slice()), ("incident", [8, 4, 6]) | ("hook", [32] | [32, 1]));
-    is_automatic && snapshot.start_s * 1000 < cutoff_ms
+    snapshot.is_automatic == Some(true) && snapshot.start_s * 1000 < cutoff_ms
+}
+
+/// Returns whether `incident` created a snapshot of release 0.3.0, which stored no origin. The name is no proof, because
+/// a user may have taken it before the incident's copy or reused it afterwards.
+pub(super) fn is_created_by(snapshot: &Snapshot, incident: &Incident) -> bool {
+    // That release copied from 10 minutes before the onset, but at most 30 minutes.
+    let start_s = (incident.onset_s - 10 * 60).max(snapshot.end_s - 30 * 60);
+    let is_recorded = incident
+        .timeline
+        .iter()
+        .any(|event| event.kind == IncidentEventKind::Snapshot && event.time_s >= snapshot.created_s);
+    incident.snapshot.as_ref() == Some(&snapshot.name) && snapshot.start_s == start_s && is_recorded
 }
 
 /// Returns the state at `now_ms`, given the tenant's retention horizon. A copy that has outlived its timeout was interrupted.
@@ -54,13 +63,25 @@ impl<'a> SnapshotStore<'a> {
         let horizon_ms = self.engine.settings().horizon_ms(self.tenant, now_ms());
         let mut snapshots = Vec::new();
         for document in documents::list(self.engine, &self.context(), DOCUMENT_KIND).await? {
-            let snapshot: Snapshot = serde_json::from_slice(&document.body).map_err(|error| {
+            let mut snapshot: Snapshot = serde_json::from_slice(&document.body).map_err(|error| {
                 Error::Internal(format!("corrupt snapshot document {}: {error}", document.name))
             })?;
+            if snapshot.is_automatic.is_none() && self.is_created_by_incident(&snapshot).await? {
+                snapshot.is_automatic = Some(true);
+            }
             snapshots.push(Snapshot { state: state_at(&snapshot, now_ms(), horizon_ms), ..snapshot });
         }
         snapshots.sort_by(|a, b| (&a.name, a.state, &a.id).cmp(&(&b.name, b.state, &b.id)));
         Ok(snapshots)
+    }
+
+    async fn is_created_by_incident(&self, snapshot: &Snapshot) -> Result<bool, Error> {
+        let Some(id) = snapshot.name.strip_prefix("incident-") else { return Ok(false) };
+        let stored = documents::list(self.engine, &self.context(), INCIDENT_DOCUMENT_KIND).await?;
+
+        let document = stored.iter().find(|document| document.name == id);
+        let incident = document.and_then(|document| serde_json::from_slice::<Incident>(&document.body).ok());
+        Ok(incident.is_some_and(|incident| is_created_by(snapshot, &incident)))
     }
 
     pub(super) async fn put(&self, snapshot: &Snapshot) -> Result<(), Error> {

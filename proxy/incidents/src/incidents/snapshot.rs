@@ -50,6 +50,7 @@ fn to_request(incident: &Incident, now_ms: i64) -> Result<SnapshotRequest, Error
 
     Ok(SnapshotRequest {
         name: format!("incident-{}", incident.id),
+        is_automatic: true,
         services: services.iter().map(|service| service.name.clone()).collect(),
         namespace: shared(|service| &service.namespace),
         environment: shared(|service| &service.environment),
@@ -64,7 +65,8 @@ fn select_expired(
     quota: SnapshotQuota,
 ) -> Vec<Snapshot> {
     existing.retain(|snapshot| {
-        incidents.iter().any(|incident| incident.snapshot.as_ref() == Some(&snapshot.name))
+        snapshot.is_automatic == Some(true)
+            && incidents.iter().any(|incident| incident.snapshot.as_ref() == Some(&snapshot.name))
     });
     existing.sort_by_key(|snapshot| -snapshot.created_s);
 
@@ -135,7 +137,6 @@ pub async fn rename_snapshot(
 ) -> Result<Snapshot, Error> {
     let renamed = snapshots::rename(engine, tenant, name, new_name).await?;
 
-    // An incident may delete the snapshot that it names to make room for another.
     let is_affected = |incident: &Incident| incident.snapshot.as_deref() == Some(name);
     let text = format!("The snapshot was renamed to {}.", renamed.name);
     let own = IncidentSnapshots { engine, tenant };

@@ -31,6 +31,7 @@ pub(super) async fn create(call: ApiCall, params: SnapshotParams) -> ApiResult<S
     let end_ms = params.end.map_or(context.now_ms, |end| end.0.min(context.now_ms));
     let request = SnapshotRequest {
         name: params.name,
+        is_automatic: false,
         services: params.services,
         namespace: params.namespace,
         environment: params.environment,

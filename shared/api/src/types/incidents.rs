@@ -14,6 +14,8 @@ use crate::time::TimeParam;
 
 /// The name of the alert that reports an incident.
 pub const INCIDENT_ALERT_NAME: &str = "TricordIncident";
+/// The kind of the documents that store incidents.
+pub const INCIDENT_DOCUMENT_KIND: &str = "incidents";
 /// The annotation with the error lines of an alert's service.
 pub const LOG_LINES_ANNOTATION: &str = "log_lines";
 

@@ -35,6 +35,10 @@ pub struct Snapshot {
     pub id: String,
     /// Whether the snapshot can be queried.
     pub state: SnapshotState,
+    /// Whether an incident or a hook created the snapshot and no user has renamed it. Only then does retention apply. It is
+    /// absent if release 0.3.0 or earlier created the snapshot and its origin is unknown.
+    #[serde(rename = "automatic", default, skip_serializing_if = "Option::is_none")]
+    pub is_automatic: Option<bool>,
     /// The sorted service names.
     pub services: Vec<String>,
     /// The namespace of the services, or empty for all namespaces.
