@@ -14,7 +14,7 @@ use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess};
 use crate::BINARY;
 
 /// The reason for each intentional difference from Loki, and the IDs of the affected cases.
-const INTENTIONAL_DIFFERENCES: [(&str, &[&str]); 10] = [
+const INTENTIONAL_DIFFERENCES: [(&str, &[&str]); 11] = [
     (
         "ties between equal values, and between lines with one timestamp from streams that a stage \
          merges, are ordered by labels instead of hashes",
@@ -51,6 +51,10 @@ const INTENTIONAL_DIFFERENCES: [(&str, &[&str]); 10] = [
             "a-detected-level-013",
             "a-log-volume-009",
         ],
+    ),
+    (
+        "the line `level=notice` is `info`, where Loki reports `unknown`",
+        &["a-detected-level-001", "a-detected-level-006", "a-detected-level-009"],
     ),
 ];
 

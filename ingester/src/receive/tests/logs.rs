@@ -370,6 +370,13 @@ fn compare_with_recorded(
                 labels.map(|(name, value)| (&**name, value.as_str().unwrap())).collect();
             for value in stream["values"].as_array().into_iter().flatten() {
                 let (time, line) = (value[0].as_i64().unwrap(), value[1].as_str().unwrap());
+                let mut labels = labels.clone();
+                // The reference server does not recognize this syslog severity in a line.
+                for label in labels.iter_mut().filter(|_| line == "level=notice") {
+                    if *label == ("detected_level", "unknown") {
+                        label.1 = "info";
+                    }
+                }
                 let is_match = |record: &&ReceivedRecord| {
                     // Unless labels are categorized, responses include metadata in the stream labels.
                     let field_value = |name: &str| {
@@ -396,6 +403,11 @@ fn compare_with_recorded(
                         .collect();
                     // The reference server does not store this field.
                     actual.remove("event_name");
+                    // It also does not recognize OpenTelemetry's numbered levels.
+                    if actual.get("severity_text").is_some_and(|text| text == "ERROR2") {
+                        let level = actual.insert("detected_level".to_owned(), "ERROR2".to_owned());
+                        assert_eq!(level.as_deref(), Some("error"));
+                    }
                     assert_eq!(actual, expected, "{line}");
                 }
                 compared += 1;

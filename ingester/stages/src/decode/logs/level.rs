@@ -46,15 +46,11 @@ fn read_level_keys<'a, T>(pairs: &[(&str, &'a str)], read: impl Fn(&'a str) -> O
     candidates.min_by_key(|(rank, _)| *rank).map(|(_, level)| level)
 }
 
-/// Returns the known level that labels or metadata name. As in Loki, `notice` and numbered levels, such as
-/// `ERROR2`, keep their names.
-pub(super) fn named_level<'a>(pairs: &[(&str, &'a str)]) -> Option<&'a str> {
-    read_level_keys(pairs, |value: &'a str| -> Option<&'a str> {
-        if value.eq_ignore_ascii_case("notice") {
-            return Some("notice");
-        }
-        let level = level_from_value(value)?;
-        Some(if value.as_bytes().last().is_some_and(u8::is_ascii_digit) { value } else { level })
+/// Returns the known level that labels or metadata name. As in Loki, `notice` keeps its name.
+pub(super) fn named_level(pairs: &[(&str, &str)]) -> Option<&'static str> {
+    read_level_keys(pairs, |value| match value.eq_ignore_ascii_case("notice") {
+        true => Some("notice"),
+        false => level_from_value(value),
     })
 }
 
@@ -231,8 +227,7 @@ fn level_from_text(line: &str, match_logfmt: bool) -> Option<&'static str> {
                 if match_logfmt && preceding.is_ascii_whitespace() && offset >= quoted_until =>
             {
                 let value = logfmt_level_value(line, offset).unwrap_or_default();
-                // As in Loki, `level=notice` is unknown.
-                if let Some(level) = level::from_name(value, NameScope::Value).filter(|_| value != "notice") {
+                if let Some(level) = level::from_name(value, NameScope::Value) {
                     return Some(level);
                 }
                 has_unread_key |= !value.is_empty();

@@ -14,7 +14,7 @@ fn level_key_takes_precedence_over_keyword() {
     check("level=\"WARNING\" x=1", "warn");
     check("level=odd but an error", "error");
     check("level=odd source=trace msg=\"an error\"", "unknown");
-    check("level=notice msg=error", "unknown");
+    check("level=notice msg=error", "info");
     check("level=odd", "unknown");
     check("=error a=1 SeverityText=info", "info");
     check("error toplevel=info", "error");
@@ -54,6 +54,9 @@ fn color_codes_are_ignored() {
 fn fields_take_precedence_over_line() {
     assert_eq!(detect_level(&[("level", "notice")], "an error", false), "notice");
     assert_eq!(detect_level(&[("severity_number", "18"), ("severity_text", "Warning")], "", false), "warn");
+    for (text, level) in [("ERROR2", "error"), ("FATAL4", "fatal"), ("WARN3", "warn")] {
+        assert_eq!(detect_level(&[("severity_text", text)], "info", false), level);
+    }
     assert_eq!(detect_level(&[("severity_number", "18")], "info", false), "error");
     assert_eq!(detect_level(&[("severity_number", "0")], "info", false), "info");
     assert_eq!(level_from_fields(&[("LVL", "x"), ("Level", "ERR")]), Some("error"));
