@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, timeout};
 use tricord_api::types::causes::omit_quoted_text;
+use tricord_api::types::incidents::QUOTE_TTL;
 use tricord_model::Tenant;
 use tricord_model::time_units::MINUTE_MS;
 use tricord_runtime::{Shutdown, TenantSemaphore};
@@ -21,8 +22,6 @@ const ANALYSIS_TTL: Duration = ANALYSIS_TIMEOUT;
 const ANALYSIS_TTL_MS: i64 = ANALYSIS_TTL.as_millis() as i64;
 /// How long the result of an analysis describes the current state. This is the length of its window.
 const MAX_ANALYSIS_AGE_MS: i64 = 5 * MINUTE_MS;
-/// How long a summary keeps its quotes, whose source may be deleted. This exceeds the default interval between notifications.
-const QUOTE_TTL: Duration = Duration::from_secs(90);
 const MAX_CONCURRENT_ANALYSES: usize = 2;
 const MAX_CACHED_ANALYSES: usize = 1000;
 /// Maximum number of analyses that one batch of alerts starts.

@@ -3,8 +3,10 @@
 use std::time::Duration;
 
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use tricord_api::types::incidents::{QUOTE_TTL, omit_quotes_of_alert};
 use tricord_model::Tenant;
 use tricord_receivers::{IncidentContext, Notification, NotifiedAlert, PageDetails};
+use tricord_runtime::now_ms;
 
 use crate::acknowledgement_link::{ACKNOWLEDGEMENT_PATH, AcknowledgementLink};
 use crate::state::{Delivery, Destination, GroupContent, PageReference, TenantState};
@@ -22,6 +24,12 @@ pub(super) fn build(handle: &TenantHandle, state: &TenantState, delivery: &Deliv
     let GroupContent { group_key, group_labels, mut alerts, truncated_alerts } =
         state.messages.get(&delivery.message_id)?.unpack();
     alerts.retain(|alert| delivery.includes_resolved || alert.is_firing());
+    if now_ms() - delivery.created_ms > QUOTE_TTL.as_millis() as i64 {
+        for alert in &mut alerts {
+            omit_quotes_of_alert(&alert.labels, &mut alert.annotations);
+        }
+    }
+
     let (Destination::Integration { receiver, .. } | Destination::Hook(receiver)) = &delivery.destination;
     let is_firing = alerts.iter().any(NotifiedAlert::is_firing);
     (!alerts.is_empty()).then(|| Notification {

@@ -90,6 +90,30 @@ async fn successor_sends_the_outbox_in_order_with_the_same_keys() {
     wait_until(|| view.borrow().0.deliveries.count() + view.borrow().0.history.count() == 0).await;
 }
 
+#[tokio::test]
+async fn late_retry_has_no_quotes() {
+    let ((receiver, config), data) = (MockReceiver::start(500).await, Arc::new(SharedData::default()));
+    let (notifier, _process) = TestProcess::start(&data, true, config());
+    let annotations = [("log_lines".to_owned(), "secret".to_owned())].into();
+    notifier.enqueue_alerts(&Tenant::default(), vec![IncomingAlert { annotations, ..alert("Down", None) }]);
+    let has_request = |has_quote: bool| {
+        receiver.requests.lock().iter().any(|(_, body, _)| body.to_string().contains("secret") == has_quote)
+    };
+    wait_until(|| has_request(true)).await;
+    assert!(!has_request(false));
+
+    let tenant = handle(&notifier);
+    let backdate = tenant.update(|transaction| {
+        let mut delivery =
+            crate::state::Delivery::clone(transaction.state.deliveries.values().next().unwrap());
+        delivery.created_ms -= 91_000;
+        transaction.state.deliveries.put(&delivery.id(), delivery);
+        Ok(())
+    });
+    backdate.await.unwrap();
+    wait_until(|| has_request(false)).await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn concurrent_changes_of_one_record_are_not_lost() {
     let ((_receiver, config), data) = (MockReceiver::start(200).await, Arc::new(SharedData::default()));

@@ -1,6 +1,7 @@
 //! Incidents: the problems that inspection has found, each with its history.
 
 use std::collections::BTreeMap;
+use std::time::Duration;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -18,6 +19,9 @@ pub const INCIDENT_ALERT_NAME: &str = "TricordIncident";
 pub const INCIDENT_DOCUMENT_KIND: &str = "incidents";
 /// The annotation with the error lines of an alert's service.
 pub const LOG_LINES_ANNOTATION: &str = "log_lines";
+/// How long a cause's summary or a waiting notification keeps its quotes, whose source may be deleted. This exceeds the
+/// default interval at which alerts are resent.
+pub const QUOTE_TTL: Duration = Duration::from_secs(90);
 
 /// Removes the text of logs and spans from the annotations that Tricord adds to an alert.
 pub fn omit_quotes_of_alert(labels: &BTreeMap<String, String>, annotations: &mut BTreeMap<String, String>) {
