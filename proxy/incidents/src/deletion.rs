@@ -114,8 +114,9 @@ pub async fn erase_traces(
     selection: &TraceSelection,
     is_dry_run: bool,
 ) -> Result<ErasureReport, Error> {
-    let mut incidents = store::load_stored(&new_session(engine, tenant)).await?;
-    if is_dry_run || incidents.iter().all(|incident| quoted_period(incident).is_none()) {
+    let mut incidents =
+        if is_dry_run { Vec::new() } else { store::load_stored(&new_session(engine, tenant)).await? };
+    if incidents.iter().all(|incident| quoted_period(incident).is_none()) {
         return deletion::erase_traces(engine, tenant, selection, is_dry_run).await;
     }
 
