@@ -205,24 +205,31 @@ async fn quotes_follow_deletes_erasures_and_retention() -> Result<()> {
     let flags = ["--rules-inspection-interval=0s", "--proxy-enable-admin-api"];
     let mut server = SingleProcess::builder(BINARY).flags(flags).start().await?;
     let quotes = async |client: &TestClient, text: &str| {
-        anyhow::Ok(only_incident(client).await?.to_string().contains(text))
+        let incidents = list(client).await?;
+        ensure!(!incidents.is_empty(), "no incident");
+        anyhow::Ok(incidents.iter().any(|incident| incident.to_string().contains(text)))
     };
 
     let now_s = now_ms() / 1000;
-    let stream = |service: &str, ages_s: Range<i64>, step_s: usize, line: &str| {
-        let entry = |age_s: i64| json!([format!("{}000000000", now_s - age_s), line]);
-        json!({"stream": {"service_name": service}, "values": Vec::from_iter(ages_s.step_by(step_s).map(entry))})
-    };
-    let logs = json!({"streams": [
-        stream("shop", 0..7_200, 10, "level=info order stored"),
-        stream("shop", 0..600, 1, &format!(r#"level=error login "{SECRET}" was rejected"#)),
-        stream("unrelated", 0..600, 10, "level=info tick"),
-    ]});
-    let [deleting, expiring] = ["deleting", "expiring"].map(|tenant| server.client().with_tenant(tenant));
-    for client in [&deleting, &expiring] {
+    let open_incident = async |tenant: &str, time_s: i64| {
+        let stream = |service: &str, ages_s: Range<i64>, step_s: usize, line: &str| {
+            let entry = |age_s: i64| json!([format!("{}000000000", time_s - age_s), line]);
+            json!({"stream": {"service_name": service}, "values": Vec::from_iter(ages_s.step_by(step_s).map(entry))})
+        };
+        let logs = json!({"streams": [
+            stream("shop", 0..7_200, 10, "level=info order stored"),
+            stream("shop", 0..600, 1, &format!(r#"level=error login "{SECRET}" was rejected"#)),
+            stream("unrelated", 0..600, 10, "level=info tick"),
+        ]});
+        let client = server.client().with_tenant(tenant);
         client.post_json("/loki/api/v1/push", &logs).await?.success()?;
-        client.post_form("/api/v1/incidents", &[]).await?.success()?;
-    }
+        client.post_form("/api/v1/incidents", &[("time", &time_s.to_string())]).await?.success()?;
+        ensure!(quotes(&client, SECRET).await?, "the incident of {tenant} has no quote");
+        anyhow::Ok(client)
+    };
+    let deleting = open_incident("deleting", now_s).await?;
+    let expiring = open_incident("expiring", now_s).await?;
+    let aged = open_incident("aged", now_s - 3_600).await?;
 
     let start = (now_s - 7_200).to_string();
     for (service, is_kept) in [("unrelated", true), ("shop", false)] {
@@ -248,10 +255,20 @@ async fn quotes_follow_deletes_erasures_and_retention() -> Result<()> {
     let name = "incident-20260304-1402-9f3c07";
     let snapshot = [("name", name), ("service", "shop"), ("start", start.as_str())];
     expiring.post_form("/api/v1/snapshots", &snapshot).await?.success()?;
+
+    // Only the hourly check applies log retention rules to quotes. Its first run follows the first inspection.
+    let rule = r#"--retention-logs=[{tenant: aged, selector: '{service_name="shop"}', period: 1h}]"#;
+    server.terminate().await?;
+    server.restart_with(&[rule, "--rules-inspection-interval=1s"]).await?;
+    eventually(START_TIMEOUT, || async {
+        ensure!(!quotes(&aged, SECRET).await?, "the incident quotes a line that a rule has removed");
+        Ok(())
+    })
+    .await?;
     ensure!(quotes(&expiring, SECRET).await?);
 
     server.terminate().await?;
-    server.restart_with(&["--retention=5m"]).await?;
+    server.restart_with(&["--retention=5m", "--rules-inspection-interval=0s"]).await?;
     eventually(START_TIMEOUT, || async {
         ensure!(!quotes(&expiring, SECRET).await?, "the incident quotes an expired line");
         Ok(())
@@ -343,6 +360,14 @@ async fn an_incident_opens_and_keeps_a_snapshot_without_rules_and_notifies_only_
         .post_form("/api/v1/snapshots", &[("name", "kept"), ("rename", renamed.as_str())])
         .await?
         .success()?;
+
+    server.terminate().await?;
+    server.restart_with(&["--querier-retention-grace=0"]).await?;
+    eventually(START_TIMEOUT, || async {
+        ensure!(expiring.get(&path, &[]).await?.status == 404, "the expired snapshot still exists");
+        Ok(())
+    })
+    .await?;
     assert_eq!(query_snapshot(&keeping, "kept").await?, 200);
     Ok(())
 }
