@@ -4,6 +4,7 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use tricord_model::allocation::{self, ChargeRejection, MemoryAccount};
 use tricord_promql::ast::{Expr, ExprKind, Remote};
 use tricord_promql::eval::{
     DUPLICATE_LABELSET, ErrorKind, EvalError, EvalOptions, EvalResult, NoRemoteParts, RemotePartResults,
@@ -161,6 +162,32 @@ fn reports_sample_limit_cancellation_and_bad_data() {
     assert_eq!(error.kind(), ErrorKind::Canceled);
     let error = run("a_total[5m]", RANGE_GRID).unwrap_err();
     assert_eq!(error.kind(), ErrorKind::BadData);
+}
+
+struct TimedOutQuery;
+
+impl MemoryAccount for TimedOutQuery {
+    fn add(&self, _: i64) -> bool {
+        true
+    }
+
+    fn is_abandoned(&self) -> bool {
+        true
+    }
+}
+
+#[test]
+fn label_replace_does_not_search_after_a_timeout() {
+    let is_stopped = |query: &str| {
+        let account: Arc<dyn MemoryAccount> = Arc::new(TimedOutQuery);
+        let work = || run(query, RANGE_GRID).is_ok();
+        let outcome = allocation::with_account(Some(account), || std::panic::catch_unwind(work));
+        outcome.is_err_and(|payload| payload.is::<ChargeRejection>())
+    };
+
+    assert!(is_stopped(r#"label_replace(a_total, "copy", "$1", "job", "(.*)")"#));
+    // Nothing else in the query checks for the timeout.
+    assert!(!is_stopped(r#"label_join(a_total, "copy", "", "job")"#));
 }
 
 /// The result of one remotely evaluated subexpression.
