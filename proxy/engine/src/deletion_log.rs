@@ -4,6 +4,7 @@
 //! All tenants share one [`Journal`] in an archive of the self-monitoring tenant, which no query can read. An entry is
 //! the tenant's name, a space and [`RecordedDeletion::spec`].
 
+use tricord_model::time_units::DAY_MS;
 use tricord_model::{DeletionSpec, RecordedDeletion, Tenant};
 use tricord_runtime::now_ms;
 
@@ -13,7 +14,6 @@ use crate::journal::{Journal, JournalEntry};
 
 /// The name of the journal and of its only stream.
 const NAME: &str = "deletions";
-const DAY_MS: i64 = 86_400_000;
 /// The number of days for which an entry is kept. It suffices for monthly backups, and is no longer because a line filter
 /// can quote the deleted text.
 const RETENTION_DAYS: i64 = 35;
