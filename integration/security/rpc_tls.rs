@@ -118,7 +118,7 @@ async fn rolling_restart_enables_tls_without_downtime() -> Result<()> {
     let is_rejected = async || {
         let result = run_tricord(&["cluster", "status", "--metadata", &cluster.address(0, true)]).await;
         let error = result.err().context("a client without a certificate is still accepted")?;
-        ensure!(error.to_string().contains("--rpc-tls"), "{error}");
+        ensure!(error.to_string().contains("uses TLS and needs --rpc-tls"), "{error}");
         Ok(())
     };
     eventually(TIMEOUT, is_rejected).await?;

@@ -194,7 +194,7 @@ impl From<Status> for Error {
                  older version"
                     .to_owned()
             }
-            None => message_with_causes(&status),
+            None => explain_protocol_mismatch(message_with_causes(&status)),
         };
         Self { kind: explicit_kind.unwrap_or(transport_kind), message, retry_after }
     }
@@ -204,6 +204,16 @@ impl From<Status> for Error {
 fn is_foreign_service(status: &Status) -> bool {
     let http_errors = ["grpc-status header missing", "while receiving response with status"];
     status.code() == Code::Unimplemented || http_errors.iter().any(|part| status.message().contains(part))
+}
+
+/// Replaces the error that results from reading a TLS alert or an HTTP/1 response as an HTTP/2 frame.
+fn explain_protocol_mismatch(message: String) -> String {
+    if !message.contains("frame with invalid size") {
+        return message;
+    }
+    "the response is not HTTP/2: the RPC port probably uses TLS and needs --rpc-tls, or the address is another kind \
+     of port"
+        .to_owned()
 }
 
 /// Returns the status message followed by its chain of causes, because "tcp connect error" is not actionable
@@ -253,6 +263,13 @@ mod tests {
             "while receiving response with status",
         )));
         assert_eq!(internal.kind, ErrorKind::Internal);
+    }
+
+    #[test]
+    fn plaintext_call_to_a_tls_port_names_the_flag() {
+        let cause = std::io::Error::other("connection error detected: frame with invalid size");
+        let error = Error::from(Status::from_error(Box::new(cause)));
+        assert!(error.message.contains("uses TLS and needs --rpc-tls"), "{error}");
     }
 
     #[test]
