@@ -13,8 +13,9 @@ use tricord_wire::proto::metadata::delete_tenant_request::Action;
 
 use crate::manifest::BackupManifest;
 use crate::manifest_cache::ManifestCache;
+use crate::ordering::sort_by_data;
 use crate::progress::ProgressReporter;
-use crate::repository::{BackupDirectory, list_backups, sort_by_data};
+use crate::repository::{BackupDirectory, list_backups};
 
 /// A deletion that had not started may have been canceled after the backup, so the operator needs time to cancel it again.
 const MIN_GRACE_MS: u64 = 86_400_000;

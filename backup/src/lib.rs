@@ -19,6 +19,7 @@ mod deletions;
 mod manifest;
 mod manifest_cache;
 mod node_status;
+mod ordering;
 mod parts;
 mod progress;
 mod repository;
