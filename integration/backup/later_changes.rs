@@ -1,12 +1,14 @@
 //! Tests of what happens after a backup: a file becomes corrupt, or a tenant or data is deleted.
 
+use std::collections::BTreeMap;
 use std::fs;
 
 use anyhow::{Context, Result, ensure};
 use tricord_metadata_client::ClusterHandle;
+use tricord_model::time_units::DAY_MS;
 use tricord_model::{HumanDuration, Tenant};
-use tricord_proxy_engine::Engine;
 use tricord_proxy_engine::journal::{Journal, JournalEntry};
+use tricord_proxy_engine::{Engine, deletion_log, scheduled_jobs};
 use tricord_runtime::{MemoryBudget, Metrics, now_ms};
 use tricord_testkit::{SingleProcess, TestClient, TestSpan, eventually, now_ns};
 
@@ -159,4 +161,21 @@ async fn restore_repeats_the_deletions_that_later_backups_record() -> Result<()>
     ensure!(!list.contains("will be deleted"), "{output}{list}");
     assert_eq!(target.client().with_tenant("deleted").value("orders", None).await?, 7.0);
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn deletion_log_keeps_its_entries_for_35_days() -> Result<()> {
+    let server = start().await?;
+    let engine = start_engine(&server).await?;
+    append_to_deletion_log(&engine, now_ms() - 37 * DAY_MS, "expired 00").await?;
+    append_to_deletion_log(&engine, now_ms() - 34 * DAY_MS, "recent 00").await?;
+    assert_eq!(deletion_log::read(&engine).await?.len(), 2);
+
+    eventually(TIMEOUT, || async {
+        scheduled_jobs::remove_expired(&engine, &Tenant::self_monitoring(), &BTreeMap::new()).await?;
+        let entries = deletion_log::read(&engine).await?;
+        ensure!(entries.len() == 1 && entries[0].tenant == "recent", "{entries:?}");
+        Ok(())
+    })
+    .await
 }
