@@ -59,7 +59,7 @@ impl QueryRoute {
         let query: String = parts.map(|(text, count)| text.repeat(count)).collect();
 
         let description = format!("{} with {pattern} at depth {depth}", self.path);
-        let response = proxy.get(self.path, &[(self.parameter, &query), ("partial_response", "deny")]).await;
+        let response = proxy.get(self.path, &[(self.parameter, &query)]).await;
         let response = response.with_context(|| description.clone())?;
 
         ensure!(response.status < 500, "{description}: {} {:.300}", response.status, response.text());

@@ -165,7 +165,6 @@ impl Dashboard {
             ("start", start.as_str()),
             ("end", end.as_str()),
             ("step", step.as_str()),
-            ("partial_response", "deny"),
             ("nocache", nocache),
         ];
         let response = eventually(START_TIMEOUT, || async { client.get(path, &parameters).await?.success() });

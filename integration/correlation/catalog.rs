@@ -229,7 +229,7 @@ async fn cluster_returns_the_same_bytes_as_a_single_process() -> Result<()> {
     write_shop(&cluster.ingester()?, time_s).await?;
     // The window ends before the span metrics, whose timestamps differ between the servers.
     let (start, end) = ((time_s - 60).to_string(), (time_s + 30).to_string());
-    let parameters = [("start", start.as_str()), ("end", end.as_str()), ("partial_response", "deny")];
+    let parameters = [("start", start.as_str()), ("end", end.as_str())];
     for path in ["/api/v1/resources", "/api/v1/services", "/api/v1/service_map"] {
         let expected = client.get(path, &parameters).await?.success()?.text();
         ensure!(expected.contains("cart"), "{path}: {expected}");

@@ -113,7 +113,7 @@ impl CatalogFixture {
 
 async fn list_resources(client: &TestClient, start_s: i64, end_s: i64) -> Result<Vec<Value>> {
     let (start, end) = (start_s.to_string(), end_s.to_string());
-    let parameters = [("start", start.as_str()), ("end", end.as_str()), ("partial_response", "deny")];
+    let parameters = [("start", start.as_str()), ("end", end.as_str())];
     let response = client.get_json("/api/v1/resources", &parameters).await?;
     response["data"]["resources"].as_array().cloned().with_context(|| format!("no resources in {response}"))
 }

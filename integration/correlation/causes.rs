@@ -56,7 +56,7 @@ impl Incident {
 
     /// Returns the body of a response that must be complete and must have a cause.
     async fn body_with_causes(&self, client: &TestClient) -> Result<String> {
-        let extra = [("environment", "production"), ("partial_response", "deny")];
+        let extra = [("environment", "production")];
         let response = self.request(client, &extra).await?.success()?;
         ensure!(response.json()?["data"]["verdict"] == "found", "{}", response.text());
         Ok(response.text())

@@ -83,7 +83,7 @@ impl Deployment {
     }
 
     async fn verdict(&self, client: &TestClient) -> Result<Value> {
-        get(client, VERDICT, &[("service", self.service), ("partial_response", "deny")]).await
+        get(client, VERDICT, &[("service", self.service)]).await
     }
 }
 
@@ -334,7 +334,7 @@ async fn cluster_returns_the_same_bytes_as_a_single_process() -> Result<()> {
             deployment.write(&writer).await?;
             write_records(&writer, &[(deployment.start_s, "event.name=vcs.merge vcs.change.id=12")]).await?;
             post(&reader, CHANGES, &JSON, change.to_string().into_bytes()).await?;
-            let changes = get(&reader, CHANGES, &[("partial_response", "deny")]).await?;
+            let changes = get(&reader, CHANGES, &[]).await?;
             let verdict = deployment.verdict(&reader).await?;
             ensure!(
                 items(&changes["changes"]).len() == 2 && verdict["verdict"] == "bad",

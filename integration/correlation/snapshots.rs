@@ -135,7 +135,7 @@ impl Fixture {
             (tempo_trace.as_str(), "", &start, "/trace/resourceSpans"),
             (jaeger_trace.as_str(), "", &start, "/data/0"),
         ] {
-            let mut parameters = vec![("snapshot", snapshot), ("partial_response", "deny")];
+            let mut parameters = vec![("snapshot", snapshot)];
             if !query.is_empty() {
                 let name = if path.starts_with("/tempo") { "q" } else { "query" };
                 parameters.extend([(name, query), ("start", start.as_str()), ("end", end.as_str())]);

@@ -51,7 +51,7 @@ async fn kill_during_group_commits_keeps_acknowledged_writes_and_logs_failures()
     let node = TestClient::new(&cluster.member("querier-1")?.http);
 
     // Writes would pile up while the shards have no primary. This query needs all shards.
-    let parameters = [("query", "grouped"), ("partial_response", "deny")];
+    let parameters = [("query", "grouped")];
     eventually(TIMEOUT, || proxy.api("/api/v1/query", &parameters)).await?;
 
     let stop = Arc::new(AtomicBool::new(false));

@@ -49,7 +49,7 @@ async fn acknowledged_lines_are_stored_once_despite_kills() -> Result<()> {
 }
 
 async fn count_repeated_lines(proxy: &TestClient) -> Result<f64> {
-    let query = [("query", "sum(count_over_time({app=\"repeated\"}[1h]))"), ("partial_response", "deny")];
+    let query = [("query", "sum(count_over_time({app=\"repeated\"}[1h]))")];
     let response = proxy.get_json("/loki/api/v1/query", &query).await?;
     let value = &response["data"]["result"][0]["value"][1];
     value

@@ -160,7 +160,7 @@ async fn compare_sql(federated: &TestClient, single: &TestClient) -> Result<()> 
         ensure!(expected["rows"] != json!([]), "{query} has no rows");
 
         for pushdown in ["true", "false"] {
-            let parameters = [("query", query), ("pushdown", pushdown), ("partial_response", "deny")];
+            let parameters = [("query", query), ("pushdown", pushdown)];
             let actual = federated.api("/api/v1/sql", &parameters).await?;
             ensure!(
                 actual["rows"] == expected["rows"],

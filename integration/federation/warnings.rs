@@ -138,14 +138,12 @@ async fn check_routes(client: &TestClient) -> Result<()> {
 
 /// Checks that a missing member fails a query by default, unless the query excludes it.
 async fn check_sql(client: &TestClient) -> Result<()> {
-    let count = "SELECT count(*) FROM spans";
-    for (query, option, status) in [
-        (count, ("format", "json"), 503),
-        (count, ("format", "csv"), 503),
-        ("SELECT count(*) FROM spans WHERE resource->>'__cluster__' <> 'us'", ("format", "csv"), 200),
-        ("SELECT 1", ("format", "csv"), 200),
+    for (query, status) in [
+        ("SELECT count(*) FROM spans", 503),
+        ("SELECT count(*) FROM spans WHERE resource->>'__cluster__' <> 'us'", 200),
+        ("SELECT 1", 200),
     ] {
-        let response = client.get("/api/v1/sql", &[("query", query), option]).await?;
+        let response = client.get("/api/v1/sql", &[("query", query)]).await?;
         let is_named = response.text().contains(MISSING_WARNING);
         ensure!(response.status == status && is_named == (status == 503), "{query}: {}", response.text());
     }

@@ -128,7 +128,7 @@ async fn query(
     parameters: &[(&str, &str)],
 ) -> Result<Value> {
     let (start, end) = ((start_ms / 1000).to_string(), (end_ms / 1000).to_string());
-    let mut all = vec![("start", start.as_str()), ("end", end.as_str()), ("partial_response", "deny")];
+    let mut all = vec![("start", start.as_str()), ("end", end.as_str())];
     all.extend_from_slice(parameters);
     let response = client.get_json(&format!("/api/v1/profiles/{route}"), &all).await?;
     Ok(response["data"].clone())
@@ -172,7 +172,7 @@ async fn results_do_not_depend_on_topology_or_storage_state() -> Result<()> {
     for node in ["querier-1", "querier-3"] {
         cluster.kill(node).await?;
     }
-    let response = proxy.get("/api/v1/profiles/labels", &[("partial_response", "deny")]).await?;
+    let response = proxy.get("/api/v1/profiles/labels", &[]).await?;
     ensure!(response.status == 503, "missing shards were not reported: {}", response.text());
     cluster.kill_all().await?;
 

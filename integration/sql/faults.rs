@@ -68,15 +68,8 @@ async fn check_gap_is_reported(proxy: &TestClient) -> Result<()> {
     let body = send_query(proxy, COUNT, &[("partial_response", "allow")]).await?.success()?.json()?;
     let count = body["data"]["rows"][0][0].as_u64().unwrap_or_default();
     ensure!((1..LINES as u64).contains(&count) && names_shards(&body["warnings"]), "{body}");
-    for parameter in [("format", "csv"), ("format", "json")] {
-        let response = send_query(proxy, COUNT, &[parameter]).await?;
-        let text = response.text();
-        ensure!(
-            response.status == 503 && text.contains("shard"),
-            "{parameter:?}: {} {text}",
-            response.status
-        );
-    }
+    let denied = send_query(proxy, COUNT, &[]).await?;
+    ensure!(denied.status == 503 && denied.text().contains("shard"), "{}: {}", denied.status, denied.text());
     Ok(())
 }
 

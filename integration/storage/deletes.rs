@@ -164,8 +164,7 @@ async fn delete_by_selector(proxy: &TestClient, selector: &str) -> Result<()> {
 /// Checks that the deleted samples are gone and all others exist. `remaining` is the sample count of the
 /// partly deleted metric.
 async fn check_remaining_samples(proxy: &TestClient, remaining: usize) -> Result<()> {
-    let strict_query = [("query", "count(kept)"), ("partial_response", "deny")];
-    proxy.post_form("/api/v1/query", &strict_query).await?.success()?;
+    proxy.post_form("/api/v1/query", &[("query", "count(kept)")]).await?.success()?;
     // Repeat, because any replica may serve a query.
     for _ in 0..6 {
         let found = [

@@ -143,7 +143,7 @@ async fn a_tempo_member_gives_the_results_of_a_tricord_member() -> Result<()> {
     let services = client.get("/api/v1/services", &[]).await?.success()?.text();
     ensure!(services.contains("members that are not Tricord clusters: eu"), "{services}");
     if cfg!(feature = "sql") {
-        let parameters = [("query", "SELECT count(*) FROM spans"), ("partial_response", "deny")];
+        let parameters = [("query", "SELECT count(*) FROM spans")];
         let rows = client.get("/api/v1/sql", &parameters).await?.success()?.text();
         ensure!(rows.contains("does not include cluster eu"), "{rows}");
     }
