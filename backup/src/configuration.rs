@@ -69,7 +69,7 @@ impl ConfigurationBackup {
         Ok(())
     }
 
-    /// Removes the users that `later` lacks, and gives the others their later password and role. The last administrator
+    /// Removes the users that are missing from `later`, and gives the others their later password and role. The last administrator
     /// cannot be deleted, so a backup without any users has not read them.
     pub(crate) fn update_users(&mut self, later: &Self, reporter: ProgressReporter) {
         let collection = USERS.collection(&Tenant::default());

@@ -102,7 +102,7 @@ impl LaterDeletions {
     }
 }
 
-/// Removes the tokens and secrets that `later` lacks, and gives the remaining tokens their later permissions.
+/// Removes the tokens and secrets that are missing from `later`, and gives the remaining tokens their later permissions.
 fn repeat_revocations(tokens: &mut TokenCredentials, later: &TokenCredentials, reporter: ProgressReporter) {
     tokens.retain(|name, token| {
         match later.get(name) {
