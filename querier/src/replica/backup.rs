@@ -50,7 +50,7 @@ impl ReplicaManager {
             known_files: request.known_cold_files.iter().copied().collect(),
             skip_unreadable: request.skip_unreadable_cold_files,
         };
-        // This can block until an incoming snapshot is installed, which depends on the network.
+        // This can wait for a long flush, so do not occupy a thread of the pool for short tasks.
         let snapshot_task = tokio::task::spawn_blocking(move || {
             let trimmed = || Error::new(ErrorKind::NotFound, format!("the WAL of shard {shard} was trimmed"));
             let (end, chunks) = match tail {

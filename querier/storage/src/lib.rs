@@ -88,4 +88,5 @@ pub use crate::store::memory::MemoryUsage;
 pub use crate::store::reshard::SharedState;
 pub use crate::store::scrub::ScrubProgress;
 pub use crate::store::snapshot::send::SnapshotChunks;
+pub use crate::store::snapshot::stage::StagedSnapshot;
 pub use crate::store::tiering::{ColdProgress, ColdStats, ColdUpload, SweepReport};

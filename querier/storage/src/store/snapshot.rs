@@ -2,3 +2,4 @@
 
 mod install;
 pub(crate) mod send;
+pub(crate) mod stage;

@@ -103,6 +103,34 @@ fn snapshot_creates_identical_replica() {
 }
 
 #[test]
+fn flushes_and_compactions_run_while_a_snapshot_arrives() {
+    let (source, mut joiner) = (TestNode::new(), TestNode::new());
+    fill(&source, 1, 0..20);
+    source.store().flush().unwrap();
+    fill(&source, 1, 20..30);
+    let (position, stream) = source.store().snapshot(ShardId(1)).unwrap();
+    let bytes: Vec<u8> = stream.flat_map(Result::unwrap).collect();
+
+    // The joiner's own generations get the same windows and numbers as those of the snapshot.
+    let mut expected = source.all_samples();
+    let mut chunks = bytes.chunks(bytes.len() / 4).zip(0_i64..).map(|(chunk, n)| {
+        joiner.write(0, batch(vec![series("own", 1, &[(T0 + n, 1.0)])]));
+        expected.entry(labels("own", 1)).or_default().push(Sample::float(T0 + n, 1.0));
+        assert_eq!(joiner.store().flush().unwrap().samples, 1);
+        joiner.store().compact(T0 + 100 * WINDOW_MS, true, &|_| true).unwrap();
+        joiner.store().maintain(NOW_MS).unwrap();
+        Ok(chunk.to_vec())
+    });
+    joiner.store().install(ShardId(1), position, &mut chunks).unwrap();
+
+    assert_eq!(std::fs::read_dir(joiner.config.staging_dir()).unwrap().count(), 0);
+    for _ in 0..2 {
+        assert_eq!(joiner.all_samples(), expected);
+        joiner.reopen();
+    }
+}
+
+#[test]
 fn failed_snapshot_install_leaves_no_shard() {
     let (source, mut joiner) = (TestNode::new(), TestNode::new());
     fill(&source, 1, 0..20);

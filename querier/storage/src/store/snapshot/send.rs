@@ -55,7 +55,7 @@ impl ItemKind {
     }
 }
 
-fn encode_item(out: &mut Vec<u8>, item: ItemKind, key: &[u8], value: &[u8]) {
+pub(super) fn encode_item(out: &mut Vec<u8>, item: ItemKind, key: &[u8], value: &[u8]) {
     out.push(item as u8);
     let out = &mut Writer::new(out);
     out.bytes(key);
