@@ -348,9 +348,6 @@ impl Compactor {
     pub(crate) fn remove_obsolete(&self) -> Result<(), Error> {
         // Exclude snapshot installation, which writes a shard's data before the shard is visible.
         let _flush_guard = self.core.locks.flush();
-        if self.core.locks.is_pinned() {
-            return Ok(());
-        }
 
         // Finish each batch before the next. A generation's manifest entry is the only record of the
         // generations that it replaced.

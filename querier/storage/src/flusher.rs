@@ -15,10 +15,11 @@ use std::collections::{BTreeSet, HashSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 
-use tricord_model::{ShardId, Tenant};
+use tricord_model::{Seq, ShardId, Tenant};
 
 use super::keys::{self, GenerationId, KeySection};
 use crate::config::{FlushReport, StoreStats};
+use crate::disk_space::has_disk_space;
 use crate::error::Error;
 use crate::generation::flush_writer::{self, FlushOutput};
 use crate::generation::{FlushJob, FlushWriter};
@@ -33,6 +34,8 @@ use job::ShardFlush;
 const MAX_BATCH_GENERATIONS: usize = 256;
 /// A batch is committed when its memtables reach this size, because only the commit frees them.
 const MAX_BATCH_MEMTABLE_BYTES: usize = 16 << 20;
+/// Pins stop retaining the WAL if the disk has no space for this many more segments.
+const RESERVED_WAL_SEGMENTS: u64 = 4;
 
 /// A generation whose files are written but not yet ingested.
 struct StagedGeneration {
@@ -336,22 +339,33 @@ impl Flusher {
         Ok(shortest)
     }
 
-    /// Removes the WAL segments that neither this node nor a lagging replica needs.
+    /// Removes the WAL segments that are needed neither by this node, nor by a lagging replica, nor by a pin.
     pub(crate) fn trim_wal(&self) -> Result<(), Error> {
-        if self.core.locks.is_pinned() {
-            return Ok(());
-        }
+        let core = &self.core;
+        let wal = core.wal()?;
+        let max_retained_segments = core.config.max_retained_segments;
+        let replicated = |shard: ShardId| {
+            let lagging = core.find(shard).and_then(|handle| handle.retain_wal_after());
+            lagging.into_iter().chain(core.locks.pinned_wal_after(shard)).min()
+        };
 
-        let wal = self.core.wal()?;
-        let max_retained_segments = self.core.config.max_retained_segments;
-        let replicated = |shard| self.core.find(shard).and_then(|handle| handle.retain_wal_after());
-        let mut trim_stats =
-            wal.preview_trim(max_retained_segments, &|shard| self.core.base_seq(shard), &replicated);
+        // A full disk stops all writes, which is worse than a failed copy.
+        let reserved_bytes = core.config.segment_bytes.saturating_mul(RESERVED_WAL_SEGMENTS);
+        let has_space =
+            has_disk_space(&core.config.dir, usize::try_from(reserved_bytes).unwrap_or(usize::MAX));
+        // The base is read first, so a pin that this call misses belongs to a snapshot with no earlier base.
+        let limit_to_pin = |shard: ShardId, base: Option<Seq>| {
+            let pinned = core.locks.pinned_wal_after(shard).filter(|_| has_space);
+            base.map(|base| pinned.map_or(base, |pinned| pinned.min(base)))
+        };
+
+        let flushed = |shard: ShardId| limit_to_pin(shard, core.base_seq(shard));
+        let mut trim_stats = wal.preview_trim(max_retained_segments, &flushed, &replicated);
         if trim_stats.removed > 0 {
             // The ledger must record each shard's base before the WAL entries up to that base are removed.
             self.ledger.write()?;
-            trim_stats =
-                wal.trim(max_retained_segments, &|shard| self.ledger.recorded_base(shard), &replicated)?;
+            let recorded = |shard: ShardId| limit_to_pin(shard, self.ledger.recorded_base(shard));
+            trim_stats = wal.trim(max_retained_segments, &recorded, &replicated)?;
         }
 
         self.wal_retained_bytes.store(trim_stats.retained_bytes, Ordering::Relaxed);

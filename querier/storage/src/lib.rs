@@ -90,3 +90,4 @@ pub use crate::store::scrub::ScrubProgress;
 pub use crate::store::snapshot::send::SnapshotChunks;
 pub use crate::store::snapshot::stage::StagedSnapshot;
 pub use crate::store::tiering::{ColdProgress, ColdStats, ColdUpload, SweepReport};
+pub use crate::store_core::locks::ShardPin;

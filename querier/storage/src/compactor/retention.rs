@@ -8,12 +8,9 @@ use crate::ledger::LedgerWriter;
 use crate::manifest::ManifestEntry;
 use crate::store_core::StoreCore;
 
-/// Drops expired windows of every retention class, unless a snapshot is being read.
+/// Drops expired windows of every retention class, except those that a snapshot has yet to read.
 pub(crate) fn apply_retention(compactor: &Compactor, now_ms: i64) -> Result<(), Error> {
     let Compactor { core, ledger, obsolete, .. } = compactor;
-    if core.locks.is_pinned() {
-        return Ok(());
-    }
 
     // Dropping the first day of a split month also deletes the month, whose other days may have readers.
     let _flush_guard = core.locks.flush();
@@ -46,7 +43,8 @@ fn drop_expired(core: &StoreCore, ledger: &LedgerWriter, class: u8, now_ms: i64)
 
     // Windows that start before `end_ms` are dropped. If a generation has not expired completely, move `end_ms`
     // back to its start, so that the generation and all later windows are kept.
-    let mut end_ms = latest_cutoff_ms.saturating_sub(core.config.window_ms).saturating_add(1);
+    let pinned_ms = core.locks.first_pinned_window_ms();
+    let mut end_ms = latest_cutoff_ms.saturating_sub(core.config.window_ms).saturating_add(1).min(pinned_ms);
     for handle in &handles {
         let shard = handle.state.read();
         let expiry = core.expiry(&shard, now_ms);
@@ -83,7 +81,7 @@ fn drop_expired(core: &StoreCore, ledger: &LedgerWriter, class: u8, now_ms: i64)
         }
     }
 
-    if core.corruptions.remove_expired(class, earliest_cutoff_ms) || dropped > 0 {
+    if core.corruptions.remove_expired(class, earliest_cutoff_ms.min(pinned_ms)) || dropped > 0 {
         // Continue on failure, so that a full disk does not prevent freeing space. The stale ledger then
         // lists dropped generations, which is harmless because they have expired.
         if let Err(error) = ledger.write() {

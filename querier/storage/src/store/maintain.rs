@@ -39,8 +39,11 @@ impl Store {
         apply_retention(&self.compactor, now_ms)?;
         // Continue after a failed spill, because the following steps free space on a full disk.
         let spill_result = core.handles().iter().map(|handle| core.spill(handle)).fold(Ok(()), Result::and);
-        let report = self.flusher.flush_due(now_ms)?;
-        self.flusher.trim_wal()?;
+        // Likewise, a flush may fail because pinned WAL segments fill the disk.
+        let flush_result = self.flusher.flush_due(now_ms);
+        let trim_result = self.flusher.trim_wal();
+        let report = flush_result?;
+        trim_result?;
         self.compactor.remove_obsolete()?;
         retire_tombstones(core, now_ms)?;
         retire_tiering_entries(core)?;

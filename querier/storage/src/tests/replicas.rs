@@ -131,6 +131,37 @@ fn flushes_and_compactions_run_while_a_snapshot_arrives() {
 }
 
 #[test]
+fn snapshot_pins_only_the_wal_that_it_needs() {
+    let source = TestNode::with_config(|config| config.max_retained_segments = 0);
+    let store = source.store();
+    let has_entries_after = |shard, seq| store.entries(ShardId(shard), Seq(seq), 1).unwrap().is_some();
+    fill(&source, 1, 0..5);
+    store.flush().unwrap();
+    let pin = store.pin_wal(ShardId(1));
+    let (position, chunks) = store.snapshot(ShardId(1)).unwrap();
+    pin.release_wal_through(position.seq);
+
+    source.write(0, batch(vec![series("other", 1, &[(T0, 1.0)])]));
+    store.flush().unwrap();
+    assert!(!has_entries_after(0, 0), "an open snapshot does not stop all trimming");
+
+    drop(chunks);
+    for round in 5..8 {
+        fill(&source, 1, round..round + 1);
+        store.flush().unwrap();
+    }
+    assert!(has_entries_after(1, 5));
+
+    pin.release_wal_through(Seq(6));
+    store.flush().unwrap();
+    assert!(!has_entries_after(1, 5) && has_entries_after(1, 6));
+
+    drop(pin);
+    store.flush().unwrap();
+    assert!(!has_entries_after(1, 7));
+}
+
+#[test]
 fn failed_snapshot_install_leaves_no_shard() {
     let (source, mut joiner) = (TestNode::new(), TestNode::new());
     fill(&source, 1, 0..20);

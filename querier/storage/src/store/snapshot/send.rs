@@ -24,7 +24,7 @@ use crate::shard::Shard;
 use crate::shard::handle::ShardHandle;
 use crate::signal::Signal;
 use crate::store_core::StoreCore;
-use crate::store_core::locks::SnapshotPin;
+use crate::store_core::locks::ShardPin;
 use crate::tombstone::sampling::RandomnessSource;
 use crate::{ColdBackupOptions, Error, Store, WalPosition, keys};
 
@@ -70,7 +70,10 @@ fn non_default_classes(shard: &Shard) -> BTreeSet<u8> {
 /// An iterator over the chunks of a snapshot.
 struct SnapshotSender {
     core: Arc<StoreCore>,
-    pin: Option<SnapshotPin>,
+    /// Keeps the remaining windows and WAL entries.
+    pin: Option<Arc<ShardPin>>,
+    /// Keeps the generations that compactions replace in the meantime.
+    read_guard: Option<Arc<()>>,
     /// The shard's handle when the snapshot began. A shard is unregistered before its data is removed, so a
     /// read was complete if this handle is still registered afterward.
     handle: Arc<ShardHandle>,
@@ -119,7 +122,8 @@ impl Store {
         let _rows_guard = core.state_rows.lock();
         // Shard removal takes the same locks, so this handle matches the rows that are read below.
         let handle = core.handle(shard)?;
-        let pin = core.locks.pin();
+        let pin = core.locks.pin(shard, i64::MIN);
+        let read_guard = Some(self.compactor.read_guard());
 
         let mut ranges = VecDeque::new();
         let mut cold_files = VecDeque::new();
@@ -163,9 +167,11 @@ impl Store {
             });
         core.state_rows.health.observe(rows)?;
 
+        pin.release_wal_through(base.seq);
         let sender = SnapshotSender {
             core: Arc::clone(core),
             pin: Some(pin),
+            read_guard,
             handle,
             buffer,
             ranges,
@@ -190,14 +196,16 @@ impl Store {
     ) -> Result<Option<(WalPosition, SnapshotChunks)>, Error> {
         let core = Arc::clone(&self.core);
         let handle = self.core.handle(shard)?;
-        let pin = Some(core.locks.pin());
+        let pin = self.pin_wal(shard);
+        pin.release_wal_through(after);
         let is_readable = through <= self.committed(shard) && self.entries(shard, after, 1)?.is_some();
         let Some(epoch) = core.wal_epoch_at(shard, through).filter(|_| is_readable) else { return Ok(None) };
 
         let (buffer, ranges, cold_files, cold_options) = Default::default();
         let sender = SnapshotSender {
             core,
-            pin,
+            pin: Some(pin),
+            read_guard: None,
             handle,
             buffer,
             ranges,
@@ -207,6 +215,33 @@ impl Store {
             last: through,
         };
         Ok(Some((WalPosition { seq: through, epoch }, Box::new(sender))))
+    }
+
+    /// Keeps a shard's WAL entries until the pin releases them or is dropped. A pin that is created before a
+    /// snapshot is taken covers all entries after that snapshot.
+    #[must_use]
+    pub fn pin_wal(&self, shard: ShardId) -> Arc<ShardPin> {
+        self.core.locks.pin(shard, i64::MAX)
+    }
+
+    /// Estimates the size of a shard's snapshot from the disk space of its generations.
+    ///
+    /// # Errors
+    /// [`Error::UnknownShard`].
+    pub fn estimate_snapshot_bytes(&self, shard: ShardId) -> Result<u64, Error> {
+        let handle = self.core.handle(shard)?;
+        let mut prefixes = Vec::new();
+        for (window_ms, manifest) in &handle.state.read().manifest {
+            prefixes.extend(manifest.iter().map(|entry| keys::shard(entry.generation(*window_ms), shard)));
+        }
+
+        let mut bytes = 0;
+        for prefix in prefixes {
+            for family in [keys::INDEX, keys::DATA] {
+                bytes += self.core.rocks.range_bytes(family, &prefix, &keys::prefix_end(&prefix))?;
+            }
+        }
+        Ok(bytes)
     }
 
     /// Returns the format version needed to read the data and sampling decisions in a shard's snapshot, or 0 if
@@ -343,6 +378,11 @@ impl SnapshotSender {
     fn fill_buffer(&mut self) -> Result<bool, Error> {
         let core = &self.core;
         if let Some((item, from, to)) = self.ranges.pop_front() {
+            // The ranges are ordered by window.
+            if let (Some(pin), Some(generation)) = (&self.pin, keys::parse_generation(&from)) {
+                pin.release_windows_before(generation.window_ms);
+            }
+
             let family = if item == ItemKind::Index { keys::INDEX } else { keys::DATA };
             let buffer = &mut self.buffer;
             let mut resume_key = None;
@@ -369,8 +409,9 @@ impl SnapshotSender {
 
         if self.after >= self.last {
             self.check_shard_intact()?;
-            // Downloads can take hours, and a pin stops WAL trimming and retention for all shards.
+            // Downloads can take hours, and need no local data.
             self.pin = None;
+            drop(self.read_guard.take());
             return self.add_cold_file();
         }
 
