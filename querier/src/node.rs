@@ -448,6 +448,7 @@ fn build_report(replicas: &Arc<ReplicaManager>, dir: &Path) -> HeartbeatReport {
             series: replicas.store.series_count(handle.id),
             bytes: 0,
             arrived_bytes: handle.snapshot_received_bytes.load(Ordering::Relaxed),
+            snapshots: handle.joiner_copies.reports(),
         }
     };
 

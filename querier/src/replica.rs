@@ -12,6 +12,8 @@ mod configure;
 mod formats;
 mod handle;
 mod heartbeat;
+mod incoming_snapshot;
+mod joiner_copies;
 mod min_map_version;
 mod propose;
 mod read_lease;
@@ -46,6 +48,7 @@ pub(crate) use tenants::TenantSeriesCache;
 
 use crate::metrics::QuerierMetrics;
 use handle::ReplicaState;
+use joiner_copies::PeerPosition;
 use min_map_version::MinMapVersion;
 use send::PeerState;
 use tricord_storage::{self as storage, Store};
@@ -72,7 +75,7 @@ pub(crate) struct ReplicaManager {
     snapshot_permits: tokio::sync::Semaphore,
     backup_permits: Arc<tokio::sync::Semaphore>,
     /// Limits concurrent snapshot installations. Acquire a permit before the shard's `message_lock`.
-    install_permits: tokio::sync::Semaphore,
+    install_permits: Arc<tokio::sync::Semaphore>,
     /// Limits this node to one checksum scan at a time.
     checksum_lock: tokio::sync::Mutex<()>,
     throttle: ByteThrottle,
@@ -106,9 +109,10 @@ pub(crate) struct ReplicaDeps {
 /// Maximum number of concurrent snapshots to joining replicas. The same limit applies separately to backups.
 /// Each snapshot reads an entire shard.
 const MAX_CONCURRENT_SNAPSHOTS: usize = 2;
-/// Maximum number of concurrent snapshot installations. An installation blocks flushes until its sender
-/// finishes, so additional ones would only occupy threads while they wait for each other.
-const MAX_CONCURRENT_INSTALLS: usize = 1;
+/// Maximum number of snapshots that are received concurrently. Each buffers one SST file in memory.
+const MAX_CONCURRENT_INSTALLS: usize = 2;
+/// A copy of a shard is aborted after this time without progress, which frees its staged files and pinned data.
+const COPY_IDLE_TIMEOUT: Duration = Duration::from_secs(300);
 /// Timeout for handing over shards at shutdown. The metadata service may be unavailable.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(2);
 const HANDOVER_POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -134,7 +138,7 @@ impl ReplicaManager {
             tenants: TenantSeriesCache::default(),
             snapshot_permits: tokio::sync::Semaphore::new(MAX_CONCURRENT_SNAPSHOTS),
             backup_permits: Arc::new(tokio::sync::Semaphore::new(MAX_CONCURRENT_SNAPSHOTS)),
-            install_permits: tokio::sync::Semaphore::new(MAX_CONCURRENT_INSTALLS),
+            install_permits: Arc::new(tokio::sync::Semaphore::new(MAX_CONCURRENT_INSTALLS)),
             checksum_lock: tokio::sync::Mutex::default(),
             throttle: ByteThrottle::new(deps.snapshot_bytes_per_s),
             proposal_log_limiter: LogLimiter::new(Duration::from_secs(10)),
@@ -355,15 +359,13 @@ impl ReplicaManager {
     pub(crate) fn retain_wal_for_followers(&self) {
         let now_ms = self.now_ms();
         for handle in self.handles() {
-            let needed_after = handle.inspect_machine(|machine| {
-                let view = machine.view();
-                let last = machine.status(now_ms).last.0;
-                let lags = view.in_sync.iter().chain(&view.joining).filter_map(|peer| machine.lag(*peer));
-                lags.filter(|lag| *lag > 0).max().map(|lag| Seq(last.saturating_sub(lag)))
-            });
+            let positions = handle.inspect_machine(|machine| PeerPosition::all(machine, now_ms));
+            handle.joiner_copies.release_wal(now_ms, &positions);
+
             // A follower that lags beyond the start of the WAL needs a snapshot anyway.
             let is_in_wal = |after: &Seq| self.store.epoch_at(handle.id, *after).is_some();
-            self.store.retain_wal(handle.id, needed_after.filter(is_in_wal));
+            let lagging = positions.values().filter(|peer| peer.is_lagging).map(|peer| peer.stored);
+            self.store.retain_wal(handle.id, lagging.filter(is_in_wal).min());
         }
     }
 

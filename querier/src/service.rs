@@ -262,6 +262,7 @@ pub(crate) fn store_status(store: &Store) -> pb::NodeStatusResponse {
         format,
         window_ms,
         classes: store.classes(),
+        resumes_snapshots: true,
         ..Default::default()
     }
 }

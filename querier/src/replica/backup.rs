@@ -82,6 +82,7 @@ impl ReplicaManager {
             window_ms,
             classes,
             is_tail: tail.is_some(),
+            ..pb::SnapshotHeader::default()
         };
 
         let (sender, receiver) = mpsc::channel(READ_AHEAD_CHUNKS);

@@ -40,14 +40,11 @@ const LONG_GENERATIONS_LEVEL: u32 = 6;
 /// The cluster format level at which all data nodes can read version 3 of log blocks.
 const LOG_BLOCKS_V3_LEVEL: u32 = 7;
 
-/// Requests a node's storage format version.
-pub(super) async fn fetch_format(node: &dyn DataNode) -> Result<u32, Error> {
+/// Requests a node's status, which has its storage format version.
+pub(super) async fn fetch_status(node: &dyn DataNode) -> Result<pb::NodeStatusResponse, Error> {
     let timed_out =
         |_| Error::new(ErrorKind::Timeout, "timeout requesting the storage format of a data node");
-    Ok(timeout(FORMAT_REQUEST_TIMEOUT, node.status(pb::NodeStatusRequest::default()))
-        .await
-        .map_err(timed_out)??
-        .format)
+    timeout(FORMAT_REQUEST_TIMEOUT, node.status(pb::NodeStatusRequest::default())).await.map_err(timed_out)?
 }
 
 impl ReplicaManager {
@@ -123,7 +120,7 @@ impl ReplicaManager {
 
         let peer = Arc::clone(peer);
         tokio::spawn(async move {
-            let response = fetch_format(&*node).await;
+            let response = fetch_status(&*node).await.map(|status| status.format);
             let is_current = || peer.format_session.load(Ordering::Acquire) == session;
             match response {
                 Ok(format) if is_current() => *peer.format.lock() = Some(format),

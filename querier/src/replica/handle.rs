@@ -11,6 +11,8 @@ use tricord_replication::{EpochLookup, ReplicaAction, ReplicaConfig, ShardStateM
 
 use tricord_storage::{Store, WalEntry};
 
+use super::incoming_snapshot::IncomingSnapshot;
+use super::joiner_copies::JoinerCopies;
 use super::read_lease::ReadLease;
 
 /// Size limit for the entries that a shard buffers for sending. Older entries are read from the WAL. Entries
@@ -26,7 +28,8 @@ pub(crate) struct AckPosition {
     pub(crate) seq: Seq,
 }
 
-/// A shard replica on this node. Lock order: `proposal_lock`, `message_lock`, `append_lock`, `state`.
+/// A shard replica on this node. Lock order: `incoming_snapshot`, `proposal_lock`, `message_lock`, `append_lock`,
+/// `state`.
 pub(crate) struct ReplicaHandle {
     pub(crate) id: ShardId,
     /// Held from sending a proposal to the metadata service until the response is applied.
@@ -43,6 +46,10 @@ pub(crate) struct ReplicaHandle {
     pub(crate) durable_notify: Notify,
     /// Bytes received of the snapshot that is being installed. Used only for status reporting.
     pub(crate) snapshot_received_bytes: AtomicU64,
+    /// On a joining replica, the snapshot that awaits its next chunk. Held by the call that delivers a chunk.
+    pub(super) incoming_snapshot: Arc<tokio::sync::Mutex<Option<IncomingSnapshot>>>,
+    /// On a primary, the snapshots for replicas that are still joining.
+    pub(crate) joiner_copies: JoinerCopies,
 }
 
 /// The mutable state of a replica.
@@ -74,6 +81,8 @@ impl ReplicaHandle {
             acknowledged: watch::Sender::default(),
             durable_notify: Notify::new(),
             snapshot_received_bytes: AtomicU64::new(0),
+            incoming_snapshot: Arc::default(),
+            joiner_copies: JoinerCopies::default(),
         }
     }
 

@@ -91,7 +91,7 @@ impl ReplicaManager {
         let last = Seq(header.last_seq);
         let handle = self.shard(shard).ok_or_else(|| shard_not_hosted(shard))?;
         let _install_permit = self.install_permits.acquire().await.map_err(Error::internal)?;
-        let response = pb::SnapshotResponse { shard: shard.0, durable_seq: last.0 };
+        let response = pb::SnapshotResponse { shard: shard.0, durable_seq: last.0, awaits_next_chunk: false };
 
         // If the shard already ends at the backup's last entry, an earlier, interrupted run has restored it.
         // The restoring state permits only one backup, so the data is the same.

@@ -1,25 +1,32 @@
-//! Sends and installs shard snapshots for joining replicas that lag too far to catch up from the WAL.
+//! Sends shard snapshots to joining replicas that lag too far to catch up from the WAL.
+//!
+//! Each chunk is a call of its own, whose response acknowledges it. After a broken connection or a new epoch, the
+//! sender repeats only that chunk. A receiver of release 0.3.0 gets all chunks in one call instead.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use futures::StreamExt;
+use futures::{StreamExt, stream};
 use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
-use tricord_model::{Epoch, NodeId, Seq, ShardId};
-use tricord_replication::{LogPosition, SnapshotVerdict};
+use tricord_model::{Epoch, NodeId, Seq};
 use tricord_wire::proto::datanode as pb;
-use tricord_wire::{Error, ErrorKind, ResponseStream};
+use tricord_wire::{DataNode, Error, ErrorKind};
 
-use super::chunks::{READ_AHEAD_CHUNKS, invalid, next_chunk, receive_chunks};
-use super::formats::fetch_format;
-use super::{ReplicaHandle, ReplicaManager, shard_not_hosted};
-use tricord_storage as storage;
+use super::chunks::READ_AHEAD_CHUNKS;
+use super::formats::fetch_status;
+use super::{COPY_IDLE_TIMEOUT, ReplicaHandle, ReplicaManager};
 
-/// Timeout for a transfer without progress. It is long, because the receiver may be installing other snapshots first.
+/// Timeout for a single-call transfer without progress. It is long, because the receiver may be installing other
+/// snapshots first.
 const STALL_TIMEOUT: Duration = Duration::from_secs(3_600);
+
+type ChunkReceiver = mpsc::Receiver<Result<pb::SnapshotChunk, Error>>;
+
+fn transfer_timeout() -> Error {
+    Error::new(ErrorKind::Timeout, "snapshot transfer timed out")
+}
 
 async fn wait_for_stall(mut progress: watch::Receiver<()>, limit: Duration) {
     while let Ok(Ok(())) = timeout(limit, progress.changed()).await {}
@@ -28,11 +35,17 @@ async fn wait_for_stall(mut progress: watch::Receiver<()>, limit: Duration) {
 impl ReplicaManager {
     /// Sends a shard's committed state to a joining replica.
     pub(super) async fn send_snapshot(self: Arc<Self>, handle: Arc<ReplicaHandle>, to: NodeId) {
+        // A running transfer reports its outcome to the state machine, also for this request.
+        if !handle.joiner_copies.try_begin(to) {
+            return;
+        }
+
         let shard = handle.id.0;
         let result = match self.snapshot_permits.acquire().await {
             Ok(_permit) => self.try_send_snapshot(&handle, to).await,
-            Err(_) => return,
+            Err(error) => Err(Error::internal(error)),
         };
+        handle.joiner_copies.finish(to, self.now_ms(), result.as_ref().err());
 
         let end = match result {
             Ok(end) => {
@@ -56,49 +69,63 @@ impl ReplicaManager {
         handle: &Arc<ReplicaHandle>,
         to: NodeId,
     ) -> Result<Seq, Error> {
-        let epoch = handle.inspect_machine(|machine| machine.view().epoch);
+        let tenure = handle.acknowledged.borrow().tenure;
+        let epoch = self.joining_epoch(handle, to, tenure)?;
         let node = self.cluster.data_node(to)?;
-        let peer_and_format = (to, fetch_format(&*node).await?);
+        let status = fetch_status(&*node).await?;
+        let peer_and_format = (to, status.format);
 
-        let (sender, receiver) = mpsc::channel(READ_AHEAD_CHUNKS);
+        let (sender, chunks) = mpsc::channel(READ_AHEAD_CHUNKS);
         let replicas = self.clone();
-        let shard = handle.id;
-        // The reading thread blocks while the channel is full, and exits if the receiver disconnects.
+        let source = handle.clone();
+        // The reading thread blocks while the channel is full, and exits if the channel is closed.
         let reading = tokio::task::spawn_blocking(move || {
-            replicas.read_snapshot(shard, epoch, peer_and_format, &sender)
+            replicas.read_snapshot(&source, epoch, peer_and_format, &sender)
         });
 
-        let (progress, observed) = watch::channel(());
-        let reporter = progress.clone();
-        let chunks = ReceiverStream::new(receiver).inspect(move |_| reporter.send_replace(()));
-        let sent = tokio::select! {
-            sent = node.install_snapshot(chunks.boxed()) => sent,
-            () = wait_for_stall(observed, STALL_TIMEOUT) => return Err(Error::new(ErrorKind::Timeout, "snapshot transfer timed out")),
+        let sent = match status.resumes_snapshots {
+            true => self.send_resumable(handle, to, tenure, chunks).await,
+            false => send_in_one_call(&*node, handle, to, chunks).await,
         };
-
-        // The receiver may need time after the last chunk, so the channel stays open until here.
-        drop(progress);
         match sent {
             // A receiver that already has the data may respond before the last chunk is read.
             Ok(response) => Ok(Seq(response.durable_seq)),
             Err(error) => {
-                reading.await.map_err(Error::internal)??;
-                Err(error)
+                let read_error = reading.await.map_err(Error::internal)?.err();
+                Err(read_error.filter(|cause| cause.kind != ErrorKind::Cancelled).unwrap_or(error))
             }
         }
     }
 
+    /// Returns the shard's epoch, provided that `to` is still joining and this node has not stepped down since
+    /// `tenure`. A snapshot has only committed entries, so it is valid in all epochs of a tenure.
+    fn joining_epoch(&self, handle: &ReplicaHandle, to: NodeId, tenure: u64) -> Result<Epoch, Error> {
+        let (epoch, is_joining) =
+            handle.inspect_machine(|machine| (machine.view().epoch, machine.view().joining.contains(&to)));
+        let is_same_tenure = handle.acknowledged.borrow().tenure == tenure;
+
+        if !is_joining || !is_same_tenure || self.shutdown.is_triggered() {
+            return Err(Error::new(ErrorKind::NotServing, "the shard's primary or replicas changed"));
+        }
+        Ok(epoch)
+    }
+
     fn read_snapshot(
         &self,
-        shard: ShardId,
+        handle: &ReplicaHandle,
         epoch: Epoch,
         (to, format): (NodeId, u32),
         sender: &mpsc::Sender<Result<pb::SnapshotChunk, Error>>,
     ) -> Result<(), Error> {
+        let shard = handle.id;
         self.check_peer_supports_shard(shard, (to, format))?;
+        let wal_pin = self.store.pin_wal(shard);
         let (end, chunks) = self.store.snapshot(shard)?;
         // Check again, because a concurrent flush may have raised the shard's format.
         self.check_peer_supports_shard(shard, (to, format))?;
+
+        wal_pin.release_wal_through(end.seq);
+        handle.joiner_copies.record_snapshot(to, wal_pin, self.store.estimate_snapshot_bytes(shard)?);
 
         let header = pb::SnapshotHeader {
             cluster_id: self.cluster_id.clone(),
@@ -113,84 +140,92 @@ impl ReplicaManager {
         self.send_chunks(header, chunks, &self.metrics.snapshot_bytes, sender)
     }
 
-    /// Installs a snapshot from a primary. The work runs in its own task, so that it ends cleanly if the
-    /// caller disconnects.
-    pub(crate) async fn install_snapshot(
-        self: &Arc<Self>,
-        chunks: ResponseStream<pb::SnapshotChunk>,
+    /// Sends each chunk in its own call, and returns the receiver's final response.
+    async fn send_resumable(
+        &self,
+        handle: &ReplicaHandle,
+        to: NodeId,
+        tenure: u64,
+        mut chunks: ChunkReceiver,
     ) -> Result<pb::SnapshotResponse, Error> {
-        let replicas = self.clone();
-        tokio::spawn(async move { replicas.receive_snapshot(chunks).await }).await.map_err(Error::internal)?
+        let mut header = pb::SnapshotHeader::default();
+        while let Some(chunk) = chunks.recv().await {
+            let mut chunk = chunk?;
+            if let Some(first) = chunk.header.take() {
+                header = pb::SnapshotHeader { transfer_id: rand::random::<u64>().max(1), ..first };
+            }
+
+            let delivery = self.deliver_chunk(handle, to, tenure, &header, &chunk);
+            let response = timeout(COPY_IDLE_TIMEOUT, delivery).await.map_err(|_| transfer_timeout())??;
+            if !response.awaits_next_chunk {
+                return Ok(response);
+            }
+            header.offset += chunk.data.len() as u64;
+        }
+        Err(Error::new(ErrorKind::Internal, "snapshot ended before its last chunk"))
     }
 
-    async fn receive_snapshot(
-        self: &Arc<Self>,
-        mut chunks: ResponseStream<pb::SnapshotChunk>,
+    /// Repeats a chunk until the receiver acknowledges it or the transfer cannot continue.
+    async fn deliver_chunk(
+        &self,
+        handle: &ReplicaHandle,
+        to: NodeId,
+        tenure: u64,
+        header: &pb::SnapshotHeader,
+        chunk: &pb::SnapshotChunk,
     ) -> Result<pb::SnapshotResponse, Error> {
-        let first = next_chunk(&mut chunks).await?;
-        let header = first.header.clone().ok_or_else(|| invalid("the first chunk has no header"))?;
-        self.check_recipient(&header.cluster_id, header.to_node)?;
+        let mut first_error: Option<Error> = None;
+        loop {
+            let epoch = self.joining_epoch(handle, to, tenure)?;
+            let current_header = pb::SnapshotHeader { epoch: epoch.0, ..header.clone() };
+            let message = pb::SnapshotChunk { header: Some(current_header), ..chunk.clone() };
+            let request = stream::iter([Ok::<_, Error>(message)]).boxed();
 
-        let shard = ShardId(header.shard);
-        let handle = self.shard(shard).ok_or_else(|| shard_not_hosted(shard))?;
-        let _install_permit = self.install_permits.acquire().await.map_err(Error::internal)?;
-        let _message_guard = handle.message_lock.lock().await;
+            let node = self.cluster.data_node(to)?;
+            let error = match node.install_snapshot(request).await {
+                Ok(response) => {
+                    handle.joiner_copies.record_delivery(to, first_error.is_some());
+                    return Ok(response);
+                }
+                Err(error) => error,
+            };
 
-        let from = NodeId(header.from_node);
-        let epoch = Epoch(header.epoch);
-        let end = Seq(header.last_seq);
-        match self.with_machine(&handle, |machine, _| machine.validate_snapshot(from, epoch, end)) {
-            SnapshotVerdict::Install => {}
-            SnapshotVerdict::AlreadyStored(stored_seq) => {
-                return Ok(pb::SnapshotResponse { shard: shard.0, durable_seq: stored_seq.0 });
+            // The transport reports some broken connections as internal errors.
+            let is_transient = error.retryable() || error.kind == ErrorKind::Internal;
+            let cause = first_error.unwrap_or(error);
+            // Before the first chunk, there is no progress that is worth holding a permit for.
+            if !is_transient || header.offset == 0 {
+                return Err(cause);
             }
-            SnapshotVerdict::Rejected => {
-                let message = format!("shard {shard} rejected a snapshot from node {from} in epoch {epoch}");
-                return Err(Error::new(ErrorKind::StaleEpoch, message));
-            }
+            first_error = Some(cause);
+            tokio::time::sleep(Duration::from_millis(self.timing.retry_ms)).await;
         }
-
-        let end = LogPosition { seq: end, epoch: Epoch(header.last_epoch) };
-        let replicas = self.clone();
-        let target = handle.clone();
-        receive_chunks(first, chunks, move |chunks| replicas.install_chunks(&target, end, chunks)).await?;
-
-        self.metrics.snapshots_installed.inc();
-        tracing::info!(shard = shard.0, last_seq = end.seq.0, "installed a snapshot");
-        Ok(pb::SnapshotResponse { shard: shard.0, durable_seq: end.seq.0 })
     }
+}
 
-    fn install_chunks(
-        self: &Arc<Self>,
-        handle: &Arc<ReplicaHandle>,
-        end: LogPosition,
-        chunks: &mut dyn Iterator<Item = Result<Vec<u8>, storage::Error>>,
-    ) -> Result<(), Error> {
-        let _append_guard = handle.append_lock.lock();
-        self.raise_min_map_version(0)?;
-
-        let position = storage::WalPosition { seq: end.seq, epoch: end.epoch };
-        let mut counted = chunks.inspect(|chunk| {
-            let bytes = chunk.as_ref().map_or(0, Vec::len);
-            handle.snapshot_received_bytes.fetch_add(bytes as u64, Ordering::Relaxed);
-        });
-        let installed = self.store.install(handle.id, position, &mut counted);
-        handle.snapshot_received_bytes.store(0, Ordering::Relaxed);
-
-        if let Err(error) = &installed {
-            if let Some(suppressed) = self.snapshot_log_limiter.should_log() {
-                tracing::warn!(shard = handle.id.0, %error, suppressed, "cannot install a snapshot");
-            }
-
-            // The old data is gone. Recreate the shard as empty, and store its epoch again, because this
-            // replica has already responded in that epoch.
-            self.store.create_shard(handle.id)?;
-            self.store.store_epoch(handle.id, handle.inspect_machine(|machine| machine.stored_epoch()))?;
+/// Sends all chunks in one call, which cannot be resumed.
+async fn send_in_one_call(
+    node: &dyn DataNode,
+    handle: &Arc<ReplicaHandle>,
+    to: NodeId,
+    chunks: ChunkReceiver,
+) -> Result<pb::SnapshotResponse, Error> {
+    // The receiver may need time after the last chunk, so `progress` stays open until the call ends.
+    let (progress, observed) = watch::channel(());
+    let reporter = progress.clone();
+    let source = handle.clone();
+    let chunks = ReceiverStream::new(chunks).enumerate().map(move |(number, chunk)| {
+        reporter.send_replace(());
+        // The transport takes the first chunks before the receiver has accepted the snapshot.
+        if number > READ_AHEAD_CHUNKS {
+            source.joiner_copies.record_delivery(to, false);
         }
+        chunk
+    });
 
-        let end = if installed.is_ok() { end } else { LogPosition::default() };
-        self.with_machine(handle, |machine, _| machine.on_snapshot_installed(end));
-        Ok(installed?)
+    tokio::select! {
+        sent = node.install_snapshot(chunks.boxed()) => sent,
+        () = wait_for_stall(observed, STALL_TIMEOUT) => Err(transfer_timeout()),
     }
 }
 

@@ -5,6 +5,7 @@ mod backup;
 mod checksums;
 mod corruption;
 mod mixed_versions;
+mod snapshots;
 
 use std::collections::BTreeMap;
 use std::path::Path;
