@@ -7,8 +7,8 @@ use tricord_wire::proto::metadata as pb;
 
 use crate::disk::DiskUsage;
 use crate::{
-    ClusterView, DemotionView, DrainView, HealthLevel, MemberView, NodeView, ProcessView, ShardState,
-    ShardView, TenantView, summary,
+    ClusterView, DemotionView, DrainView, HealthLevel, MemberView, NodeView, ProcessView, ShardSnapshotView,
+    ShardState, ShardView, TenantView, summary,
 };
 
 /// A metadata member counts as reachable if it responded to the leader within this time. The leader contacts
@@ -104,6 +104,19 @@ impl<'a> StatusIndex<'a> {
         (bytes > 0).then_some((node, bytes))
     }
 
+    /// Returns the primary's reports about its joining replicas.
+    fn snapshot_views(&self, shard: &pb::ShardConfig) -> BTreeMap<u64, ShardSnapshotView> {
+        let Some(primary) = self.replicas.get(&(shard.primary, shard.shard)) else { return BTreeMap::new() };
+        let view = |report: &pb::SnapshotReport| ShardSnapshotView {
+            estimated_bytes: report.estimated_bytes,
+            attempt: report.restarts.saturating_add(1),
+            restart_reason: report.restart_reason.clone(),
+            resumes: report.resumes,
+        };
+        let reports = primary.snapshots.iter().filter(|report| shard.joining.contains(&report.node));
+        reports.map(|report| (report.node, view(report))).collect()
+    }
+
     fn shard_state(&self, shard: &pb::ShardConfig) -> ShardState {
         let live = shard.in_sync.iter().filter(|node| self.alive.contains(node)).count();
         match live {
@@ -134,6 +147,7 @@ impl<'a> StatusIndex<'a> {
                 .iter()
                 .filter_map(|node| self.snapshot_progress(shard, *node))
                 .collect(),
+            snapshots: self.snapshot_views(shard),
             series: self.replicas.get(&(shard.primary, shard.shard)).map(|replica| replica.series),
             todo: Vec::new(),
         };

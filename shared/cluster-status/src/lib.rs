@@ -253,11 +253,26 @@ pub struct ShardView {
     pub lag: BTreeMap<u64, Option<u64>>,
     /// Snapshot bytes received so far, for each node that is receiving a snapshot.
     pub arrived_bytes: BTreeMap<u64, u64>,
+    /// The copy's size and attempts, for each joining node that has needed a snapshot.
+    pub snapshots: BTreeMap<u64, ShardSnapshotView>,
     /// Number of active series, as reported by the primary.
     pub series: Option<u64>,
     /// Human-readable list of the problems and steps that remain until the shard reaches its target
     /// placement.
     pub todo: Vec<String>,
+}
+
+/// The copying of a shard to a joining node, as its primary reports it.
+#[derive(Clone, Debug, PartialEq, Serialize, JsonSchema)]
+pub struct ShardSnapshotView {
+    /// Estimated size of the snapshot in bytes. It excludes unflushed data.
+    pub estimated_bytes: u64,
+    /// Number of the current attempt. It is 1 unless the copy has started over.
+    pub attempt: u32,
+    /// The cause of the last restart, or empty.
+    pub restart_reason: String,
+    /// How often the transfer has continued after an interruption.
+    pub resumes: u32,
 }
 
 impl ShardView {

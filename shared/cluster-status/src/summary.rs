@@ -22,6 +22,7 @@ pub(super) fn summarize(view: &mut ClusterView, status: &pb::MetadataStatusRespo
     messages.extend(unreachable_members_message(view));
     messages.extend(view.nodes.iter().filter_map(drain_message));
     messages.extend(pending_replicas_message(view));
+    messages.extend(repeated_copy_message(view));
     messages.extend(missing_zone_message(view));
     messages.extend(map.tenant_deletions.iter().filter_map(deletion_message));
     messages.extend(status.pending_min_insync.map(pending_min_insync_message));
@@ -272,6 +273,22 @@ fn pending_replicas_message(view: &ClusterView) -> Option<(HealthLevel, String)>
     Some((HealthLevel::Working, text))
 }
 
+/// Describes the copy that has started over most often.
+fn repeated_copy_message(view: &ClusterView) -> Option<(HealthLevel, String)> {
+    let copies =
+        view.shards.iter().flat_map(|shard| shard.snapshots.iter().map(move |copy| (shard.shard, copy)));
+    let (shard, (node, copy)) = copies.max_by_key(|(_, (_, copy))| copy.attempt)?;
+
+    (copy.attempt > 1).then(|| {
+        let restarts = format_count(copy.attempt - 1, "time");
+        let reason = &copy.restart_reason;
+        (
+            HealthLevel::Working,
+            format!("the copy of shard {shard} to node {node} started over {restarts}: {reason}"),
+        )
+    })
+}
+
 /// Lists a shard's unreachable replicas and the replicas that remain to be added or removed.
 pub(super) fn pending_steps(shard: &ShardView, alive: &HashSet<u64>, demoted: &HashSet<u64>) -> Vec<String> {
     let mut messages = Vec::new();
@@ -280,7 +297,7 @@ pub(super) fn pending_steps(shard: &ShardView, alive: &HashSet<u64>, demoted: &H
     }
     messages.extend(shard.joining.iter().map(|node| match demoted.contains(node) {
         true => format!("node {node} is demoted"),
-        false => join_progress(shard, *node, alive.contains(node)),
+        false => join_progress(shard, *node, alive.contains(node)) + copy_attempts(shard, *node).as_str(),
     }));
     for node in &shard.waiting {
         messages.push(match alive.contains(node) {
@@ -300,7 +317,12 @@ fn join_progress(shard: &ShardView, node: u64, is_alive: bool) -> String {
         return format!("node {node} is unreachable");
     }
     if let Some(received) = shard.arrived_bytes.get(&node) {
-        return format!("node {node} is receiving a snapshot: {} so far", format_bytes(*received));
+        let estimate = shard.snapshots.get(&node).map(|copy| copy.estimated_bytes);
+        let total = match estimate.filter(|total| total >= received) {
+            Some(total) => format!("of about {}", format_bytes(total)),
+            None => "so far".to_owned(),
+        };
+        return format!("node {node} is receiving a snapshot: {} {total}", format_bytes(*received));
     }
     match shard.lag.get(&node).copied().flatten() {
         Some(0) => format!("node {node} is about to be in sync"),
@@ -308,4 +330,12 @@ fn join_progress(shard: &ShardView, node: u64, is_alive: bool) -> String {
         Some(lag) => format!("node {node} is catching up: {} entries behind", group_digits(lag)),
         None => format!("node {node} is catching up"),
     }
+}
+
+/// Returns the suffix for the progress of a copy that has started over or was interrupted.
+fn copy_attempts(shard: &ShardView, node: u64) -> String {
+    let Some(copy) = shard.snapshots.get(&node) else { return String::new() };
+    let attempt = (copy.attempt > 1).then(|| format!(", attempt {}", copy.attempt));
+    let resumes = (copy.resumes > 0).then(|| format!(", resumed {}", format_count(copy.resumes, "time")));
+    attempt.into_iter().chain(resumes).collect()
 }

@@ -151,6 +151,24 @@ fn reports_drain_and_catch_up_progress() {
     assert_eq!(view.shards[1].todo[0], "node 4 is queued to receive a replica");
     assert!(view.shards[3].todo.is_empty());
 
+    let primary = status.reports.iter_mut().find(|report| report.node == view.shards[0].primary).unwrap();
+    primary.replicas[0].snapshots.push(pb::SnapshotReport {
+        node: 4,
+        estimated_bytes: 5 << 19,
+        restarts: 2,
+        resumes: 1,
+        restart_reason: "snapshot transfer timed out".to_owned(),
+    });
+    let repeated = ClusterView::new(&status);
+    assert_eq!(
+        repeated.shards[0].todo[0],
+        "node 4 is receiving a snapshot: 1.5 MiB of about 2.5 MiB, attempt 3, resumed 1 time"
+    );
+    assert_eq!(
+        repeated.notes[1],
+        "the copy of shard 0 to node 4 started over 2 times: snapshot transfer timed out"
+    );
+
     status.drains[0].remaining = 0;
     let map = status.map.as_mut().unwrap();
     for config in &mut map.shards {

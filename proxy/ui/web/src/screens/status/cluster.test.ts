@@ -25,6 +25,7 @@ test("shards are grouped worst first, and a healthy shard with pending steps is 
       epoch: 1,
       lag: {},
       arrived_bytes: {},
+      snapshots: {},
       series: 0,
       todo: [],
       ...change,
