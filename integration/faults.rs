@@ -12,6 +12,7 @@ mod disks;
 mod group_commit;
 pub(crate) mod log_oracle;
 mod logs;
+mod long_copies;
 mod mixed;
 mod network;
 pub(crate) mod oracle;
