@@ -35,6 +35,15 @@ pub(crate) fn write_file(dir: &Path, name: &str, text: &str) -> Result<PathBuf> 
     Ok(path)
 }
 
+/// Returns a rule file with `count` groups, each with one alert that always fires.
+pub(crate) fn always_firing_rules(count: usize) -> String {
+    let group = |index: usize| {
+        let rule = json!({ "alert": format!("A{index}"), "expr": "vector(1)" });
+        json!({ "name": format!("g{index}"), "interval": "1s", "rules": [rule] })
+    };
+    json!({ "groups": Vec::from_iter((0..count).map(group)) }).to_string()
+}
+
 /// Returns the rule with this name from the rules API.
 async fn fetch_rule(client: &TestClient, name: &str) -> Result<Value> {
     let groups = client.get_json("/api/v1/rules", &[("rule_name[]", name)]).await?;

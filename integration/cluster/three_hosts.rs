@@ -5,15 +5,18 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use tricord_testkit::{TestProcess, eventually, free_ports};
+use serde_json::Value;
+use tricord_testkit::{TestProcess, eventually, free_ports, items};
 
 use crate::BINARY;
 use crate::faults::run_tricord;
+use crate::rules::always_firing_rules;
 use crate::security::access::PASSWORD_HASH;
 use crate::security::web_config::https_client;
 use crate::server::manual::code_blocks;
 
 const TIMEOUT: Duration = Duration::from_secs(90);
+const ALERT_COUNT: usize = 12;
 const HOSTS: [(&str, &str); 3] = [("a", "127.0.0.2"), ("b", "127.0.0.3"), ("c", "127.0.0.4")];
 
 /// Replaces the host names and ports of the manual with those of the test.
@@ -49,9 +52,11 @@ async fn start_host(root: &Path, zone: &str, address: &str, ports: [u16; 4]) -> 
     fs::rename(root.join("tls").join(address), dir.join("tls"))?;
     fs::write(dir.join("tricord.yaml"), localize(&settings, ports))?;
     fs::write(dir.join("web.yaml"), manual_file("web.yaml")?.replace("HASH", PASSWORD_HASH))?;
+    fs::write(root.join("rules.yaml"), always_firing_rules(ALERT_COUNT))?;
 
     let args = [
         "all".to_owned(),
+        format!("--rule-files={}/rules.yaml", root.display()),
         format!("--config={}/tricord.yaml", dir.display()),
         format!("--data-dir={}/data", dir.display()),
     ];
@@ -97,6 +102,18 @@ async fn secure_cluster_serves_clients_while_a_host_hangs() -> Result<()> {
     let write = || send(":7300/api/v1/import/prometheus", "answer 42\n", "secret");
     eventually(TIMEOUT, write).await.with_context(|| haproxy.log())?;
     ensure!(send(":7300/api/v1/query?query=answer", "", "wrong").await.is_err());
+
+    // The hosts request the state of rules from each other over TLS.
+    for (_, address) in HOSTS {
+        let url = localize(&format!("https://{address}:7300/api/v1/alerts"), ports);
+        eventually(TIMEOUT, || async {
+            let request = https_client(root.path())?.get(&url).basic_auth("operator", Some("secret"));
+            let listing: Value = request.send().await?.json().await?;
+            ensure!(items(&listing["data"]["alerts"]).len() == ALERT_COUNT, "{address}: {listing}");
+            Ok(())
+        })
+        .await?;
+    }
 
     hosts[0].pause()?;
     // Each request has a new connection, so these would reach all hosts.

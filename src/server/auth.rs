@@ -16,7 +16,8 @@ pub(crate) fn watch_web_config(file: WebConfigFile, process: &mut ProcessContext
     });
 }
 
-/// Applies and watches `--rpc-tls`, which protects the RPC port and outgoing RPCs.
+/// Applies and watches `--rpc-tls`, which protects the RPC port and outgoing RPCs. Requests to the HTTP ports
+/// of peers trust its CA too.
 pub(crate) fn watch_rpc_tls(file: RpcTlsFile, process: &mut ProcessContext) {
     let expiry = process.metrics.gauge(
         "tricord_rpc_tls_certificate_end_timestamp_seconds",
@@ -24,7 +25,10 @@ pub(crate) fn watch_rpc_tls(file: RpcTlsFile, process: &mut ProcessContext) {
     );
     let peer_auth = process.peer_auth.clone();
     file.watch(process, "tricord_rpc_tls_last_reload_successful", move |rules| {
-        rules.peer_tls().into_iter().for_each(tricord_metadata_client::set_peer_tls);
+        if let Some(tls) = rules.peer_tls() {
+            tricord_http_server::set_peer_cas(tls.ca_certificates());
+            tricord_metadata_client::set_peer_tls(tls);
+        }
         expiry.set(rules.certificate_expiry_s().unwrap_or(0));
         peer_auth.set_rules(rules);
     });

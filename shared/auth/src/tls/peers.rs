@@ -53,6 +53,7 @@ pub struct PeerTls {
     connector: TlsConnector,
     /// This process's certificate chain, which peers verify against the trusted CAs.
     chain: Arc<Vec<Certificate>>,
+    cas: Arc<[Certificate]>,
     roots: Arc<RootCertStore>,
     provider: Arc<CryptoProvider>,
     /// Whether to fall back to plaintext for peers that do not use TLS yet.
@@ -90,7 +91,13 @@ impl PeerTls {
         let mut config = builder.with_client_auth_cert(identity.0, identity.1)?;
         config.alpn_protocols = vec![b"h2".to_vec()];
         let connector = TlsConnector::from(Arc::new(config));
-        Ok(Self { connector, chain, roots, provider: Arc::clone(provider), is_optional })
+        Ok(Self { connector, chain, cas: cas.into(), roots, provider: Arc::clone(provider), is_optional })
+    }
+
+    /// Returns the DER certificates of the cluster's CAs.
+    #[must_use]
+    pub fn ca_certificates(&self) -> Vec<Vec<u8>> {
+        self.cas.iter().map(|ca| ca.to_vec()).collect()
     }
 
     /// Checks that peers would accept this process's certificate, both as a client and as a server.
