@@ -255,9 +255,12 @@ impl ScatterExecutor {
                 None => {
                     let timeout =
                         if job.awaits_missing_shards { self.config.retry_timeout } else { Duration::ZERO };
-                    match state.next_round(&map, timeout, job.deadline, Instant::now()) {
-                        Some(wait) => _ = self.cluster.wait_for_newer_map(map.version, wait).await,
-                        None => break,
+                    let Some(wait) = state.next_round(&map, timeout, job.deadline, Instant::now()) else {
+                        break;
+                    };
+                    // The replicas of a new shard map may reject the first attempt, but are ready soon after it.
+                    if self.cluster.wait_for_newer_map(map.version, wait).await.is_ok() {
+                        state.backoff.reset();
                     }
                 }
             }

@@ -173,10 +173,19 @@ async fn hedges_call_to_hung_node() {
 
 #[tokio::test]
 async fn abandons_hung_node_after_shard_map_change() {
+    check_hung_node_is_abandoned(true).await;
+    check_hung_node_is_abandoned(false).await;
+}
+
+async fn check_hung_node_is_abandoned(is_alive: bool) {
     let cluster = FakeCluster::new(&example_series(), 1, 2, 1);
     cluster.nodes[0].hangs.store(true, Ordering::Relaxed);
     let mut map = (*cluster.handle.map()).clone();
+    map.nodes[0].alive = is_alive;
+    assert!(cluster.handle.set_map(map.clone()));
+
     map.version = 2;
+    map.shards[0].primary = Some(NodeId(2));
     map.shards[0].in_sync = vec![NodeId(2)];
     let node = cluster.nodes[0].clone();
     let handle = cluster.handle.clone();

@@ -2,7 +2,8 @@
 //!
 //! The parts of a request are batched by node, and all nodes are called concurrently. If a shard fails
 //! because the shard map changed, its node is unreachable or its primary is not serving yet, it is retried
-//! with the newest map until the deadline. Requests must therefore be idempotent.
+//! with the newest map until the deadline. A pending call is abandoned and retried when one of its shards gets
+//! another primary. Requests must therefore be idempotent.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
@@ -23,6 +24,8 @@ use crate::ClusterHandle;
 /// Initial retry backoff. It doubles up to [`MAX_BACKOFF`].
 const MIN_BACKOFF: Duration = Duration::from_millis(20);
 const MAX_BACKOFF: Duration = Duration::from_millis(500);
+/// Time in which a healthy node responds after it has handed over a shard.
+const HANDOVER_TIMEOUT: Duration = Duration::from_millis(250);
 /// Approximate size limit of one message to a node. A larger part is sent in a message of its own.
 const MAX_MESSAGE_BYTES: usize = 16 << 20;
 
@@ -120,10 +123,14 @@ impl ClusterHandle {
         let mut outcomes = BTreeMap::new();
         let mut pending = parts;
         let mut backoff = None;
+        let started = Instant::now();
         loop {
             let mut map_updates = self.subscribe();
             let map = map_updates.borrow_and_update().clone();
-            let failed = self.try_primaries(request, map, pending, deadline, &mut outcomes).await;
+            // The timeout grows, so that a series of handovers cannot restart a slow write forever.
+            let handover_timeout = HANDOVER_TIMEOUT.max(started.elapsed());
+            let failed =
+                self.try_primaries(request, &map, pending, deadline, handover_timeout, &mut outcomes).await;
             if failed.is_empty() {
                 return outcomes;
             }
@@ -140,6 +147,8 @@ impl ClusterHandle {
                 }
             }
 
+            should_stop |= self.is_cut_off_from(retries.iter().map(|(shard, ..)| *shard));
+
             let delay =
                 backoff.get_or_insert_with(|| Backoff::with_jitter(MIN_BACKOFF, MAX_BACKOFF)).next_delay();
             if retries.is_empty() || should_stop || Instant::now() + delay >= deadline {
@@ -151,21 +160,38 @@ impl ClusterHandle {
             sleep(delay / 4).await;
             let _ = timeout(delay - delay / 4, map_updates.changed()).await;
             pending = retries.into_iter().map(|(shard, body, _)| (shard, body)).collect();
+
+            // A new primary may reject the first attempt, but is ready soon after it.
+            let latest = self.map();
+            if pending.iter().any(|(shard, _)| primary_of(&latest, *shard) != primary_of(&map, *shard)) {
+                backoff = None;
+            }
         }
     }
 
-    /// Completes when the node is no longer the primary of any part of `message`. A faulty node may never respond.
-    async fn wait_for_replacement(&self, message: &PrimaryMessage) -> Error {
-        let node = message.node;
-        let is_replaced = |map: &Arc<ShardMap>| {
-            message
-                .parts
-                .iter()
-                .filter_map(|part| map.shard(part.shard))
-                .all(|config| config.primary != Some(node))
-        };
+    /// Returns whether this process cannot reach the primary of one of `shards`, and its own data node was demoted
+    /// instead of that primary. No failover will follow, so the client must retry through another process.
+    fn is_cut_off_from(&self, mut shards: impl Iterator<Item = ShardId>) -> bool {
+        let map = self.map();
+        if !map.demoted_nodes().into_iter().any(|node| self.is_local(node)) {
+            return false;
+        }
 
-        drop(self.subscribe().wait_for(is_replaced).await);
+        let unreachable = self.unreachable_nodes();
+        shards.any(|shard| primary_of(&map, shard).is_some_and(|node| unreachable.contains(&node)))
+    }
+
+    /// Completes when the node is no longer the primary of any part of `message`, or `handover_timeout` after it has
+    /// lost the first. A faulty node may never respond, and one pending shard delays the whole response.
+    async fn wait_for_replacement(&self, message: &PrimaryMessage, handover_timeout: Duration) -> Error {
+        let node = message.node;
+        let has_moved = |map: &ShardMap, part: &ShardPart| primary_of(map, part.shard) != Some(node);
+
+        let mut maps = self.subscribe();
+        drop(maps.wait_for(|map| message.parts.iter().any(|part| has_moved(map, part))).await);
+        let all_moved = maps.wait_for(|map| message.parts.iter().all(|part| has_moved(map, part)));
+        drop(timeout(handover_timeout, all_moved).await);
+
         Error::new(
             ErrorKind::NotServing,
             format!("data node {node} stopped being the primary during the request"),
@@ -176,14 +202,15 @@ impl ClusterHandle {
     async fn try_primaries(
         &self,
         request: &impl PrimaryRequest,
-        map: Arc<ShardMap>,
+        map: &Arc<ShardMap>,
         parts: Vec<(ShardId, Bytes)>,
         deadline: Instant,
+        handover_timeout: Duration,
         outcomes: &mut BTreeMap<ShardId, Result<pb::WriteCounts, Error>>,
     ) -> Vec<FailedShard> {
-        let (messages, mut failed) = group_by_primary(&map, parts);
+        let (messages, mut failed) = group_by_primary(map, parts);
         let calls = messages.into_iter().map(|(node, parts)| {
-            let map = map.clone();
+            let map = Arc::clone(map);
             async move {
                 let service = match self.data_node(node) {
                     Ok(service) => service,
@@ -193,7 +220,7 @@ impl ClusterHandle {
                 let response = tokio::select! {
                     biased;
                     response = request.send(&message) => response,
-                    error = self.wait_for_replacement(&message) => Err(error),
+                    error = self.wait_for_replacement(&message, handover_timeout) => Err(error),
                 };
                 (message.parts, response)
             }
@@ -218,6 +245,10 @@ impl ClusterHandle {
         }
         failed
     }
+}
+
+fn primary_of(map: &ShardMap, shard: ShardId) -> Option<NodeId> {
+    map.shard(shard)?.primary
 }
 
 /// Removes and returns a shard's result. Nodes respond in the order of the request, so it is normally the first.

@@ -105,7 +105,7 @@ impl ScatterExecutor {
         let cluster_id = map.cluster_id.clone();
         let mut original_call =
             pin!(self.call(job, cluster_id, node, shards.clone(), fragment.clone(), false));
-        let mut replica_lost = pin!(self.wait_for_replica_loss(node, &shards, job.deadline));
+        let mut replica_lost = pin!(self.wait_for_replica_loss(&map, node, &shards, job.deadline));
 
         let hedge_timer = async {
             match self.config.hedge_after {
@@ -161,9 +161,15 @@ impl ScatterExecutor {
         try_join_all(calls).await.ok()
     }
 
-    /// Completes when `node` is no longer a live in-sync replica of one of `shards`. A stopped or partitioned
-    /// node may never respond.
-    async fn wait_for_replica_loss(&self, node: NodeId, shards: &[(ShardId, Epoch)], deadline: Instant) {
+    /// Completes when `node`, which was selected from the map `initial`, is no longer a live in-sync replica of one
+    /// of `shards`. A stopped or partitioned node may never respond.
+    async fn wait_for_replica_loss(
+        &self,
+        initial: &ShardMap,
+        node: NodeId,
+        shards: &[(ShardId, Epoch)],
+        deadline: Instant,
+    ) {
         let is_live_replica = |map: &ShardMap| {
             let alive = map.node(node).is_some_and(|info| info.alive);
             alive
@@ -171,13 +177,17 @@ impl ScatterExecutor {
                     .iter()
                     .all(|(s, _)| map.shard(*s).is_some_and(|config| config.in_sync.contains(&node)))
         };
-        // A node that was already dead or out of sync was chosen as the last resort, so do not abandon the
-        // call.
-        if !is_live_replica(&self.cluster.map()) {
-            return std::future::pending().await;
-        }
+        // A node that was already dead was chosen as the last resort, so abandon the call only after a failover.
+        let has_failed_over = |map: &ShardMap| {
+            let primary = |map: &ShardMap, shard: ShardId| map.shard(shard).and_then(|config| config.primary);
+            shards.iter().any(|(shard, _)| primary(map, *shard) != primary(initial, *shard))
+                && shards.iter().all(|(shard, _)| primary(map, *shard) != Some(node))
+        };
+        let was_live = is_live_replica(initial);
+        let is_lost = |map: &ShardMap| !is_live_replica(map) && (was_live || has_failed_over(map));
+
         let remaining = deadline.saturating_duration_since(Instant::now()) + Duration::from_secs(1);
-        if self.cluster.wait_for(remaining, |map| !is_live_replica(map)).await.is_err() {
+        if self.cluster.wait_for(remaining, is_lost).await.is_err() {
             std::future::pending::<()>().await;
         }
     }

@@ -41,7 +41,7 @@ pub(super) struct RetryState {
     started: Instant,
     /// When a reconfiguration was first observed. This can be long after `started` if the fragment is slow.
     reconfiguring_since: Option<Instant>,
-    backoff: Backoff,
+    pub(super) backoff: Backoff,
 }
 
 impl RetryState {

@@ -39,7 +39,7 @@ pub type DiskProbe = Arc<dyn Fn() -> Result<(), String> + Send + Sync>;
 /// The results of the probes of this process.
 #[derive(Default)]
 pub(super) struct ProbeState {
-    peers: BTreeMap<NodeId, ProbeHistory>,
+    pub(super) peers: BTreeMap<NodeId, ProbeHistory>,
     /// The time of each responding peer at [`monotonic_ms`] 0.
     clock_origins_ms: BTreeMap<NodeId, i64>,
     /// The same for the reference clock.
@@ -55,6 +55,11 @@ impl ClusterHandle {
         self.nodes_pending_for(SUSPECT_AFTER_MS)
     }
 
+    /// Returns the nodes that are alive, but that this process cannot reach.
+    pub(crate) fn unreachable_nodes(&self) -> Vec<NodeId> {
+        self.nodes_pending_for(UNREACHABLE_AFTER_MS)
+    }
+
     fn nodes_pending_for(&self, min_ms: u64) -> Vec<NodeId> {
         let state = self.0.probes.lock();
         let pending = state.peers.iter().filter(|(_, history)| history.pending_ms(monotonic_ms()) >= min_ms);
@@ -66,7 +71,7 @@ impl ClusterHandle {
     /// # Errors
     /// A user-facing message.
     pub fn check_data_nodes(&self) -> Result<(), String> {
-        let unreachable = self.nodes_pending_for(UNREACHABLE_AFTER_MS).len();
+        let unreachable = self.unreachable_nodes().len();
         let total = self.0.probes.lock().peers.len();
         if unreachable * 2 > total && self.map_age() < REPORT_INTERVAL * 2 {
             return Err(format!("cannot reach {unreachable} of {total} live data nodes; check its network"));

@@ -10,6 +10,8 @@ use tricord_wire::{ResponseStream, proto::datanode as dn};
 use super::*;
 use crate::convert;
 
+mod primaries;
+
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn node(id: u64, rpc: &str) -> NodeInfo {
