@@ -208,7 +208,12 @@ impl Metadata for MetadataMember {
                 process_registry::collect_warnings(controller.all_heartbeats()),
             ]
             .concat(),
-            problems: controller.health.problems().take(process_registry::MAX_WARNINGS).collect(),
+            problems: controller
+                .health
+                .problems()
+                .chain(controller.all_heartbeats().flat_map(|heartbeat| heartbeat.problems.clone()))
+                .take(process_registry::MAX_WARNINGS)
+                .collect(),
             pending_min_insync: state.pending_min_insync,
         })
     }

@@ -47,6 +47,8 @@ pub struct HeartbeatReport {
     pub credentials: Vec<CredentialUse>,
     /// Problems with the settings of this process, for the cluster status.
     pub warnings: Vec<String>,
+    /// Conditions of this data node that degrade the cluster status.
+    pub problems: Vec<String>,
     /// A hash of each setting that must be equal on all processes.
     pub setting_digests: Vec<(String, u64)>,
     /// Whether continuous inspection is disabled.
@@ -169,6 +171,7 @@ impl HeartbeatSender {
             tenant_purges: report.tenant_purges,
             credentials: report.credentials,
             warnings: report.warnings,
+            problems: report.problems,
             setting_digests: report.setting_digests.into_iter().collect(),
             skips_inspection: report.skips_inspection,
             session: 0,
