@@ -101,7 +101,7 @@ impl DataNode for QuerierService {
 
     async fn probe(&self, request: pb::ProbeRequest) -> Result<pb::ProbeResponse, Error> {
         self.replicas.check_recipient(&request.cluster_id, request.to_node)?;
-        Ok(pb::ProbeResponse { time_ms: tricord_runtime::system_time_ms() })
+        Ok(pb::ProbeResponse { time_ms: tricord_runtime::system_time_ms(), padding: request.padding })
     }
 
     async fn checksum(&self, request: pb::ChecksumRequest) -> Result<pb::ChecksumResponse, Error> {

@@ -181,7 +181,9 @@ impl SymptomFinder<'_> {
             let unreachable =
                 suspects.iter().filter(|(_, results, _)| self.is_unresponsive(results, 0)).count();
             if unreachable > 1 && unreachable * 2 > *peers as usize {
-                let detail = format!("it cannot reach {unreachable} of {peers} other data nodes");
+                let detail = format!(
+                    "it cannot reach {unreachable} of {peers} other data nodes; check the network and its MTU"
+                );
                 self.add(observer, observer, FaultKind::Partitioned, detail);
             }
             if own_intervals > 0
@@ -202,7 +204,8 @@ impl SymptomFinder<'_> {
         for (node, results, intervals) in suspects {
             let slow_intervals = self.find_slow_intervals(results, *baseline_ms, intervals as usize);
             if self.is_unresponsive(results, *baseline_ms) {
-                self.add(node, observer, FaultKind::Partitioned, format!("{address} cannot reach it"));
+                let detail = format!("{address} cannot reach it; check the network and its MTU");
+                self.add(node, observer, FaultKind::Partitioned, detail);
             } else if slow_intervals != 0 {
                 let latency_ms = highest_latency_ms(results);
                 let detail = format!(

@@ -443,8 +443,9 @@ impl SimCluster {
             return Ok(());
         }
         let shard = ShardId(self.rng.random_range(0..self.params.shards));
-        if self.awaiting_restore.contains(&shard) || self.network.round_trip_delay_ms(INGESTER, id).is_none()
-        {
+        let is_reachable = self.network.round_trip_delay_ms(INGESTER, id).is_some()
+            && self.network.small_mtu_node != Some(id);
+        if self.awaiting_restore.contains(&shard) || !is_reachable {
             return Ok(());
         }
         let payload = self.cold_tier_payload(id, shard).unwrap_or(self.next_payload);

@@ -22,6 +22,7 @@ enum PermanentFault {
     SlowDisk,
     WalFailure,
     SlowLink,
+    SmallMtu,
     CutFromPeers,
     InboundBlocked,
     CutTo(NodeId),
@@ -76,6 +77,7 @@ impl SimCluster {
             PermanentFault::SlowDisk,
             PermanentFault::WalFailure,
             PermanentFault::SlowLink,
+            PermanentFault::SmallMtu,
             PermanentFault::CutFromPeers,
             PermanentFault::InboundBlocked,
         ];
@@ -94,6 +96,7 @@ impl SimCluster {
             PermanentFault::SlowDisk => self.on_node(victim, |node| node.sync_ms = delay_ms),
             PermanentFault::WalFailure => self.on_node(victim, SimNode::fail_wal),
             PermanentFault::SlowLink => self.network.slow_down(victim, delay_ms),
+            PermanentFault::SmallMtu => self.network.small_mtu_node = Some(victim),
             PermanentFault::CutFromPeers => peers.for_each(|peer| self.network.cut(victim, peer)),
             PermanentFault::InboundBlocked => {
                 peers.chain([INGESTER]).for_each(|peer| self.network.cut(peer, victim))

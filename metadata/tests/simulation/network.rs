@@ -111,6 +111,8 @@ pub(crate) struct NetworkFaults {
 pub(crate) struct SimNetwork {
     pub(crate) faults: NetworkFaults,
     cut_links: BTreeSet<(NodeId, NodeId)>,
+    /// The node that receives no writes, entries or snapshots, as with a wrong MTU.
+    pub(crate) small_mtu_node: Option<NodeId>,
     /// Additional delay of messages to and from a node.
     extra_delay_ms: BTreeMap<NodeId, u64>,
     queue: BinaryHeap<Reverse<(u64, u64)>>,
@@ -169,6 +171,13 @@ impl SimNetwork {
         let NetworkFaults { loss_probability, duplicate_probability, delay_probability, max_delay_ms } =
             self.faults;
         if self.is_cut(from, to) || (loss_probability > 0.0 && rng.random_bool(loss_probability)) {
+            return;
+        }
+        let is_large = match &message {
+            SimMessage::Entries { payloads, .. } => !payloads.is_empty(),
+            other => matches!(other, SimMessage::Snapshot { .. }),
+        };
+        if is_large && self.small_mtu_node == Some(to) {
             return;
         }
         if matches!(message, SimMessage::Snapshot { .. }) {

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use tricord_metadata::health::{HealthMonitor, HealthTiming};
 use tricord_metadata::state::MetadataCommand;
-use tricord_metadata_client::probes::{ProbeHistory, highest_latency_ms, report_peers};
+use tricord_metadata_client::probes::{LargeProbeSchedule, ProbeHistory, highest_latency_ms, report_peers};
 use tricord_model::NodeId;
 use tricord_wire::proto::metadata::HealthReport;
 
@@ -20,6 +20,7 @@ const PROBE_INTERVAL_MS: u64 = 40;
 #[derive(Default)]
 struct ProcessProbes {
     peers: BTreeMap<NodeId, ProbeHistory>,
+    large_probes: LargeProbeSchedule,
     disk: ProbeHistory,
     next_report_ms: u64,
     is_registered: bool,
@@ -71,12 +72,31 @@ impl SimProbes {
 
     fn run_process(&mut self, id: NodeId, cluster: &SimCluster) {
         let SimCluster { now_ms, nodes, network, metadata, .. } = cluster;
-        let process = self.processes.entry(id).or_default();
+        let process = self.processes.entry(id).or_insert_with(|| ProcessProbes {
+            large_probes: LargeProbeSchedule::new(TIMING.interval_ms),
+            ..ProcessProbes::default()
+        });
         let node = nodes.get(&id);
+
+        // The ingester's writes or a primary's entries are lost.
+        let is_calling = |to: NodeId| {
+            metadata.state.shards.iter().any(|config| {
+                config.has_replica(to) && to != id && (id == INGESTER || config.primary == Some(id))
+            })
+        };
+        if network.small_mtu_node.is_some_and(|to| is_calling(to) || metadata.state.is_demoted(to)) {
+            process.large_probes.activate(*now_ms);
+        }
 
         process.peers.retain(|peer, _| metadata.state.is_alive(*peer));
         for peer in nodes.values().filter(|peer| peer.id != id && metadata.state.is_alive(peer.id)) {
-            let latency_ms = network.round_trip_delay_ms(id, peer.id).filter(|_| peer.is_running(*now_ms));
+            let is_large = process.large_probes.is_due(peer.id, *now_ms);
+            let is_dropped = is_large && network.small_mtu_node.is_some_and(|to| to == id || to == peer.id);
+            let latency_ms =
+                network.round_trip_delay_ms(id, peer.id).filter(|_| peer.is_running(*now_ms) && !is_dropped);
+            if is_large {
+                process.large_probes.record(peer.id, latency_ms.is_some(), *now_ms);
+            }
             probe(process.peers.entry(peer.id).or_default(), latency_ms, *now_ms);
         }
         probe(&mut process.disk, node.map(|node| node.sync_ms), *now_ms);

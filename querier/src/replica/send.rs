@@ -195,7 +195,7 @@ impl ReplicaManager {
             false => CATCH_UP_TIMEOUT,
         };
         let response = match self.cluster.data_node(to) {
-            Ok(node) => timeout(rpc_timeout, node.replicate(request)).await,
+            Ok(node) => timeout(rpc_timeout, self.cluster.monitor_call(node.replicate(request))).await,
             Err(error) => Ok(Err(error)),
         };
         self.metrics.record_replication(self.now_ms() - started, &response);

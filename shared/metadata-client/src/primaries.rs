@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -217,10 +218,13 @@ impl ClusterHandle {
                     Err(error) => return (parts, Err(error)),
                 };
                 let message = PrimaryMessage { node, service, map, parts, deadline };
-                let response = tokio::select! {
-                    biased;
-                    response = request.send(&message) => response,
-                    error = self.wait_for_replacement(&message, handover_timeout) => Err(error),
+                let response = {
+                    let call = pin!(request.send(&message));
+                    tokio::select! {
+                        biased;
+                        response = self.monitor_call(call) => response,
+                        error = self.wait_for_replacement(&message, handover_timeout) => Err(error),
+                    }
                 };
                 (message.parts, response)
             }

@@ -11,6 +11,56 @@ pub const REPORT_INTERVAL_MS: u64 = 1_000;
 pub const HISTORY_INTERVALS: usize = 8;
 /// A latency is an outlier if it exceeds the baseline by this factor.
 pub const OUTLIER_FACTOR: u64 = 4;
+/// Large probes continue for this many report intervals after the last reason for them.
+const LARGE_PROBE_INTERVALS: u64 = 10;
+
+/// Decides which probes of a process are large.
+///
+/// Small probes miss faults that affect only full packets, such as a wrong MTU. A failed or slow call does not prove a
+/// fault either, because its cause may be overload or an expensive query. It therefore starts large probes, which
+/// cost a node no work. They go to all peers, so that a fault of the sender raises the baseline and has no outlier.
+#[derive(Debug)]
+pub struct LargeProbeSchedule {
+    interval_ms: u64,
+    active_until_ms: u64,
+    /// The time of the next large probe of each peer whose last one succeeded recently.
+    next_ms: BTreeMap<NodeId, u64>,
+}
+
+impl Default for LargeProbeSchedule {
+    fn default() -> Self {
+        Self::new(REPORT_INTERVAL_MS)
+    }
+}
+
+impl LargeProbeSchedule {
+    /// Creates an inactive schedule. When it is active, a healthy peer gets one large probe per `interval_ms`.
+    #[must_use]
+    pub fn new(interval_ms: u64) -> Self {
+        Self { interval_ms, active_until_ms: 0, next_ms: BTreeMap::new() }
+    }
+
+    /// Starts large probes, or extends them.
+    pub fn activate(&mut self, now_ms: u64) {
+        self.active_until_ms = now_ms + LARGE_PROBE_INTERVALS * self.interval_ms;
+    }
+
+    /// Returns whether the next probe of `node` must be large.
+    #[must_use]
+    pub fn is_due(&self, node: NodeId, now_ms: u64) -> bool {
+        now_ms < self.active_until_ms && self.next_ms.get(&node).is_none_or(|next_ms| now_ms >= *next_ms)
+    }
+
+    /// Records the outcome of a large probe. After a failure, the node gets no small probe that could hide it.
+    pub fn record(&mut self, node: NodeId, has_succeeded: bool, now_ms: u64) {
+        self.next_ms.retain(|_, next_ms| now_ms < *next_ms);
+        if has_succeeded {
+            self.next_ms.insert(node, now_ms + self.interval_ms);
+        } else {
+            self.activate(now_ms);
+        }
+    }
+}
 
 /// The latencies of one disk or peer. A failed probe counts as pending until another one succeeds.
 #[derive(Debug, Default)]
@@ -80,5 +130,31 @@ pub fn report_peers(
         baseline_ms,
         suspects: results.into_iter().collect(),
         ..HealthReport::default()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn probes_are_large_from_a_failed_call_until_the_fault_ends() {
+        let (healthy, faulty) = (NodeId(1), NodeId(2));
+        let mut schedule = LargeProbeSchedule::default();
+        assert!(!schedule.is_due(faulty, 0));
+
+        schedule.activate(0);
+        for now_ms in (0..60_000_u64).step_by(200) {
+            assert!(schedule.is_due(faulty, now_ms));
+            schedule.record(faulty, false, now_ms);
+
+            assert_eq!(schedule.is_due(healthy, now_ms), now_ms.is_multiple_of(1_000));
+            if schedule.is_due(healthy, now_ms) {
+                schedule.record(healthy, true, now_ms);
+            }
+        }
+
+        schedule.record(faulty, true, 60_000);
+        assert!(!schedule.is_due(faulty, 70_000) && !schedule.is_due(healthy, 70_000));
     }
 }

@@ -1,7 +1,7 @@
-//! A TCP proxy that simulates network latency by delaying data in both directions.
+//! A TCP proxy that simulates network latency by delaying data in both directions, and a wrong MTU.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -15,12 +15,21 @@ use tokio::time::Instant;
 /// full.
 const MAX_BUFFERED_CHUNKS: usize = 1024;
 const MAX_CHUNK_BYTES: usize = 16 << 10;
+/// The largest chunk that passes a link with a wrong MTU.
+const MTU_BYTES: usize = 1400;
+const RETRANSMIT_INTERVAL: Duration = Duration::from_millis(100);
+
+#[derive(Debug, Default)]
+struct LinkFaults {
+    delay_ms: AtomicU64,
+    drops_large_packets: AtomicBool,
+}
 
 /// A TCP proxy with an adjustable delay.
 #[derive(Debug)]
 pub struct SlowLink {
     address: String,
-    delay_ms: Arc<AtomicU64>,
+    faults: Arc<LinkFaults>,
     task: JoinHandle<()>,
 }
 
@@ -32,14 +41,14 @@ impl SlowLink {
     pub async fn start(target: &str) -> Result<Self> {
         let listener = TcpListener::bind("127.0.0.1:0").await.context("cannot bind the proxy's port")?;
         let address = listener.local_addr()?.to_string();
-        let delay_ms = Arc::new(AtomicU64::new(0));
-        let (target, delay) = (target.to_owned(), Arc::clone(&delay_ms));
+        let faults = Arc::new(LinkFaults::default());
+        let (target, shared_faults) = (target.to_owned(), Arc::clone(&faults));
         let task = tokio::spawn(async move {
             while let Ok((client, _)) = listener.accept().await {
-                tokio::spawn(proxy_connection(client, target.clone(), Arc::clone(&delay)));
+                tokio::spawn(proxy_connection(client, target.clone(), Arc::clone(&shared_faults)));
             }
         });
-        Ok(Self { address, delay_ms, task })
+        Ok(Self { address, faults, task })
     }
 
     /// Returns the proxy's listen address.
@@ -50,7 +59,12 @@ impl SlowLink {
 
     /// Sets the delay that is added in each direction.
     pub fn set_delay(&self, delay: Duration) {
-        self.delay_ms.store(u64::try_from(delay.as_millis()).unwrap_or(u64::MAX), Ordering::Relaxed);
+        self.faults.delay_ms.store(u64::try_from(delay.as_millis()).unwrap_or(u64::MAX), Ordering::Relaxed);
+    }
+
+    /// Sets whether a connection stalls at the first data that would need a full packet.
+    pub fn set_drops_large_packets(&self, drops: bool) {
+        self.faults.drops_large_packets.store(drops, Ordering::Relaxed);
     }
 }
 
@@ -61,21 +75,21 @@ impl Drop for SlowLink {
 }
 
 /// Connects to `target` and forwards data in both directions until either side closes.
-async fn proxy_connection(client: TcpStream, target: String, delay: Arc<AtomicU64>) {
+async fn proxy_connection(client: TcpStream, target: String, faults: Arc<LinkFaults>) {
     let Ok(server) = TcpStream::connect(&target).await else { return };
     let _ = (client.set_nodelay(true), server.set_nodelay(true));
     let ((client_reader, client_writer), (server_reader, server_writer)) =
         (client.into_split(), server.into_split());
     tokio::select! {
-        () = forward(client_reader, server_writer, Arc::clone(&delay)) => {}
-        () = forward(server_reader, client_writer, delay) => {}
+        () = forward(client_reader, server_writer, Arc::clone(&faults)) => {}
+        () = forward(server_reader, client_writer, faults) => {}
     }
 }
 
 async fn forward(
     mut reader: impl AsyncRead + Unpin,
     mut writer: impl AsyncWrite + Unpin,
-    delay: Arc<AtomicU64>,
+    faults: Arc<LinkFaults>,
 ) {
     let (sender, mut chunks) = mpsc::channel::<(Instant, Vec<u8>)>(MAX_BUFFERED_CHUNKS);
     let read = async move {
@@ -85,7 +99,11 @@ async fn forward(
                 Ok(0) | Err(_) => return,
                 Ok(count) => chunk.truncate(count),
             }
-            let due = Instant::now() + Duration::from_millis(delay.load(Ordering::Relaxed));
+            while chunk.len() > MTU_BYTES && faults.drops_large_packets.load(Ordering::Relaxed) {
+                tokio::time::sleep(RETRANSMIT_INTERVAL).await;
+            }
+
+            let due = Instant::now() + Duration::from_millis(faults.delay_ms.load(Ordering::Relaxed));
             if sender.send((due, chunk)).await.is_err() {
                 return;
             }

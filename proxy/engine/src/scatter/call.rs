@@ -1,5 +1,6 @@
 //! Sends one request to a data node and assembles its streamed response.
 
+use std::pin::pin;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
@@ -69,7 +70,9 @@ impl ScatterExecutor {
         let mut assembler = ResponseAssembler::new(&self.memory);
         let response = async {
             let _permit = self.permits.acquire().await.map_err(WireError::internal)?;
-            self.receive_response(node, request, job.fragment.limits.max_bytes, &mut assembler).await
+            let call =
+                pin!(self.receive_response(node, request, job.fragment.limits.max_bytes, &mut assembler));
+            self.cluster.monitor_call(call).await
         };
 
         match response.await {

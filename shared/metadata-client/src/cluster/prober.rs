@@ -1,12 +1,14 @@
 //! Probes the data nodes and the local disk, and reports the results to the metadata leader.
 //!
 //! Probes have their own connections, so that they do not wait behind large messages. Their responses also provide
-//! the reference clock. A cluster with one data node has no probes.
+//! the reference clock. A cluster with one data node has no probes. While real calls fail or a node is demoted, some
+//! probes are large; see [`LargeProbeSchedule`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tricord_model::{HumanDuration, NodeId};
@@ -16,9 +18,10 @@ use tricord_runtime::{
 };
 use tricord_wire::proto::datanode::ProbeRequest;
 use tricord_wire::proto::metadata::HealthReport;
+use tricord_wire::{Error, ErrorKind};
 
 use super::ClusterHandle;
-use crate::probes::{ProbeHistory, REPORT_INTERVAL_MS, report_peers};
+use crate::probes::{LargeProbeSchedule, ProbeHistory, REPORT_INTERVAL_MS, report_peers};
 
 const REPORT_INTERVAL: Duration = Duration::from_millis(REPORT_INTERVAL_MS);
 const REPORT_ATTEMPT_TIMEOUT: Duration = Duration::from_millis(500);
@@ -32,6 +35,10 @@ const SUSPECT_AFTER_MS: u64 = 500;
 const UNREACHABLE_AFTER_MS: u64 = 5_000;
 /// With fewer clocks, the wrong one cannot be identified.
 const MIN_CLOCKS: usize = 3;
+/// A call that is pending for this long starts large probes.
+const SLOW_CALL_AFTER: Duration = Duration::from_millis(500);
+/// A large probe exceeds a jumbo frame, but fits in TCP's initial window and thus needs no further round trip.
+static LARGE_PROBE_PADDING: [u8; 10 << 10] = [0; 10 << 10];
 
 /// Writes to the disk of a data node and syncs it. It may block.
 pub type DiskProbe = Arc<dyn Fn() -> Result<(), String> + Send + Sync>;
@@ -40,6 +47,7 @@ pub type DiskProbe = Arc<dyn Fn() -> Result<(), String> + Send + Sync>;
 #[derive(Default)]
 pub(super) struct ProbeState {
     pub(super) peers: BTreeMap<NodeId, ProbeHistory>,
+    large_probes: LargeProbeSchedule,
     /// The time of each responding peer at [`monotonic_ms`] 0.
     clock_origins_ms: BTreeMap<NodeId, i64>,
     /// The same for the reference clock.
@@ -48,7 +56,44 @@ pub(super) struct ProbeState {
     disk_error: String,
 }
 
+/// Starts large probes when it is dropped.
+struct CallGuard<'a>(&'a ClusterHandle);
+
+impl Drop for CallGuard<'_> {
+    fn drop(&mut self) {
+        self.0.start_large_probes();
+    }
+}
+
 impl ClusterHandle {
+    /// Awaits a call to a data node. If it is slow, fails in transit or is abandoned, large probes check whether a node
+    /// is at fault.
+    ///
+    /// # Errors
+    /// The error of `call`.
+    pub async fn monitor_call<T>(
+        &self,
+        mut call: impl Future<Output = Result<T, Error>> + Unpin,
+    ) -> Result<T, Error> {
+        let guard = CallGuard(self);
+        if let Ok(result) = timeout(SLOW_CALL_AFTER, &mut call).await {
+            let is_lost = |error: &Error| {
+                matches!(error.kind, ErrorKind::Unavailable | ErrorKind::Timeout | ErrorKind::Internal)
+            };
+            if !result.as_ref().is_err_and(is_lost) {
+                std::mem::forget(guard);
+            }
+            return result;
+        }
+
+        drop(guard);
+        call.await
+    }
+
+    fn start_large_probes(&self) {
+        self.0.probes.lock().large_probes.activate(monotonic_ms());
+    }
+
     /// Returns the nodes that currently do not respond to this process. Callers should prefer other replicas.
     #[must_use]
     pub fn suspect_nodes(&self) -> Vec<NodeId> {
@@ -99,6 +144,10 @@ impl ClusterHandle {
         loop {
             ticks.tick().await;
             self.update_peers(own_node, &mut peer_tasks);
+            // A demoted node gets few calls, so only large probes can show that its fault has ended.
+            if !self.map().demoted_nodes().is_empty() {
+                self.start_large_probes();
+            }
 
             let report = self.build_report(address, own_node);
             let call = members.call(REPORT_INTERVAL, |member| {
@@ -177,15 +226,20 @@ impl ClusterHandle {
             let started_ms = monotonic_ms();
             self.0.probes.lock().peers.entry(node).and_modify(|history| history.start(started_ms));
 
-            let time_ms = self.request_time(node).await;
+            let is_large = self.0.probes.lock().large_probes.is_due(node, started_ms);
+            let time_ms = self.request_time(node, is_large).await;
+            if is_large {
+                self.0.probes.lock().large_probes.record(node, time_ms.is_some(), monotonic_ms());
+            }
             sleep_aligned(self.record_probe(node, started_ms, time_ms)).await;
         }
     }
 
-    async fn request_time(&self, node: NodeId) -> Option<i64> {
+    async fn request_time(&self, node: NodeId, is_large: bool) -> Option<i64> {
         let map = self.map();
         let client = self.0.probe_clients.get(node, &map).ok()?;
-        let request = ProbeRequest { cluster_id: map.cluster_id.clone(), to_node: node.0 };
+        let padding = if is_large { Bytes::from_static(&LARGE_PROBE_PADDING) } else { Bytes::new() };
+        let request = ProbeRequest { cluster_id: map.cluster_id.clone(), to_node: node.0, padding };
         Some(timeout(PROBE_TIMEOUT, client.probe(request)).await.ok()?.ok()?.time_ms)
     }
 
