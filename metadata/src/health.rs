@@ -30,6 +30,8 @@ const MAX_BACKOFF_DOUBLINGS: u32 = 5;
 const BACKOFF_RESET_FACTOR: u64 = 360;
 /// One in this many data nodes may be demoted automatically, which is one of three zones.
 const NODES_PER_DEMOTION: usize = 3;
+/// A single process that cannot reach a node may itself be at fault.
+const MIN_SILENCE_OBSERVERS: usize = 2;
 const MAX_REPORTS: usize = 8192;
 
 /// The thresholds of a [`HealthMonitor`].
@@ -134,6 +136,31 @@ impl HealthMonitor {
         let reports = self.reports.values().map(|(_, report)| report);
         reports
             .flat_map(|report| report.problems.iter().map(|problem| format!("{} {problem}", report.address)))
+    }
+
+    /// Returns the nodes that have not contacted this leader, and that several processes have not reached for as long as
+    /// an outage. A new leader need not wait for their leases to expire.
+    #[must_use]
+    pub fn silent_nodes(&self, now_ms: u64) -> Vec<NodeId> {
+        let HealthTiming { interval_ms, outage_ms, .. } = self.timing;
+        let mut observers: BTreeMap<NodeId, usize> = BTreeMap::new();
+        for (received_ms, report) in self.reports.values() {
+            let age_ms = now_ms.saturating_sub(*received_ms);
+            let pending = || report.suspects.iter().filter(|(_, results)| results.pending_ms >= interval_ms);
+            if age_ms > interval_ms || symptoms::is_isolated(pending().count(), report.peers) {
+                continue;
+            }
+
+            for (node, _) in
+                pending().filter(|(_, results)| results.pending_ms.saturating_add(age_ms) >= outage_ms)
+            {
+                *observers.entry(NodeId(*node)).or_default() += 1;
+            }
+        }
+
+        let has_contact = |id: &NodeId| self.nodes.get(id).is_some_and(|node| node.last_contact_ms.is_some());
+        observers.retain(|id, count| *count >= MIN_SILENCE_OBSERVERS && !has_contact(id));
+        observers.into_keys().collect()
     }
 
     /// Returns whether `proposed` removes a follower that seems healthier than its primary. A primary with a faulty

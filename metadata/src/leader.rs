@@ -2,7 +2,9 @@
 //!
 //! [`LeaderController`] makes the decisions. It does no I/O and takes the time as an argument; the service
 //! loop proposes its commands through Raft. Ages are measured on this member's monotonic clock, and heartbeat
-//! ages restart when the member becomes leader or resumes after a stall.
+//! ages restart when the member becomes leader or resumes after a stall. The exception is a node that the other
+//! processes report as silent, so that its failover overlaps the election. A wrong decision is safe, because a new
+//! primary waits for the leases between the replicas, not for this one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
@@ -211,6 +213,7 @@ impl LeaderController {
         self.track_drains(state);
         self.track_epochs(state, now);
 
+        self.expire_silent_nodes(now);
         let liveness = self.update_liveness(state, now);
         if !liveness.is_empty() {
             self.last_node_change = now;
@@ -258,6 +261,16 @@ impl LeaderController {
                 self.last_heartbeats.entry(*id).or_insert_with(|| LastHeartbeat::placeholder(*id, now));
             heartbeat.received_at = now;
         }
+    }
+
+    /// Revokes the leases that `reset_timers` granted to nodes that had failed before.
+    fn expire_silent_nodes(&mut self, now: Instant) {
+        if self.last_heartbeats.values().all(|heartbeat| heartbeat.has_reported) {
+            return;
+        }
+
+        let silent = self.health.silent_nodes(self.elapsed_ms(now));
+        self.last_heartbeats.retain(|id, heartbeat| heartbeat.has_reported || !silent.contains(id));
     }
 
     fn track_new_nodes(&mut self, state: &ClusterState, now: Instant) {

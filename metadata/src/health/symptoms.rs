@@ -105,6 +105,11 @@ pub(super) fn find(monitor: &HealthMonitor, state: &ClusterState, now_ms: u64) -
     symptoms
 }
 
+/// Returns whether a process cannot reach most of its peers, in which case the fault is probably its own.
+pub(super) fn is_isolated(unreachable: usize, peers: u32) -> bool {
+    unreachable > 1 && unreachable * 2 > peers as usize
+}
+
 struct SymptomFinder<'a> {
     monitor: &'a HealthMonitor,
     state: &'a ClusterState,
@@ -180,7 +185,7 @@ impl SymptomFinder<'_> {
             let Some(own_intervals) = self.usable_intervals(observer) else { return };
             let unreachable =
                 suspects.iter().filter(|(_, results, _)| self.is_unresponsive(results, 0)).count();
-            if unreachable > 1 && unreachable * 2 > *peers as usize {
+            if is_isolated(unreachable, *peers) {
                 let detail = format!(
                     "it cannot reach {unreachable} of {peers} other data nodes; check the network and its MTU"
                 );

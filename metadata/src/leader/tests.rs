@@ -2,7 +2,7 @@
 
 use tricord_model::{Epoch, HumanDuration};
 use tricord_routing::{NodeInfo, NodeRole};
-use tricord_wire::proto::metadata::ReplicaReport;
+use tricord_wire::proto::metadata::{ProbeResults, ReplicaReport};
 
 use super::*;
 use crate::state::BootstrapParams;
@@ -130,6 +130,37 @@ fn new_leader_grants_every_node_a_full_lease() {
     assert_eq!(fixture.live_nodes(), [1, 2, 3]);
     fixture.advance(300, &[1, 2], 2);
     assert_eq!(fixture.live_nodes(), [1, 2]);
+}
+
+/// Returns the live nodes shortly after an election. Each report lists the nodes that one process has not reached for
+/// `silent_ms`, and only `contacts` send heartbeats.
+fn live_nodes_after_election(reports: &[&[u64]], silent_ms: u64, contacts: &[u64]) -> Vec<u64> {
+    let mut fixture = Fixture::new();
+    fixture.advance(2_000, &[1, 2, 3], 1);
+    fixture.controller.step_down();
+    fixture.advance(100, contacts, 2);
+
+    for (index, silent) in reports.iter().enumerate() {
+        let results = ProbeResults { pending_ms: silent_ms, latencies_ms: vec![silent_ms] };
+        let suspects = silent.iter().map(|node| (*node, results.clone())).collect();
+        let report = HealthReport { address: index.to_string(), peers: 3, suspects, ..Default::default() };
+        fixture.controller.on_health_report(report, fixture.now);
+    }
+
+    // The reports are outdated after a second, which must not revive a node.
+    fixture.advance(2_000, contacts, 2);
+    fixture.live_nodes()
+}
+
+#[test]
+fn new_leader_accepts_reports_of_a_silent_node() {
+    assert_eq!(live_nodes_after_election(&[&[3], &[3]], 3_000, &[1, 2]), [1, 2]);
+    assert_eq!(live_nodes_after_election(&[&[3], &[3]], 2_500, &[1, 2]), [1, 2]);
+
+    assert_eq!(live_nodes_after_election(&[&[3], &[3]], 1_000, &[1, 2]), [1, 2, 3], "too short");
+    assert_eq!(live_nodes_after_election(&[&[3], &[]], 3_000, &[1, 2]), [1, 2, 3], "one observer");
+    assert_eq!(live_nodes_after_election(&[&[2, 3], &[2, 3]], 3_000, &[1]), [1, 2, 3], "isolated observers");
+    assert_eq!(live_nodes_after_election(&[&[3], &[3]], 3_000, &[1, 2, 3]), [1, 2, 3], "a heartbeat");
 }
 
 #[test]

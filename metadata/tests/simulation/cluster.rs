@@ -70,6 +70,8 @@ pub(crate) struct RunStats {
     pub(crate) lowered_min_insyncs: u64,
     pub(crate) raised_min_insyncs: u64,
     pub(crate) demotions: u64,
+    /// Nodes that a new leader declared dead because of the reports of other processes.
+    pub(crate) revoked_leases: u64,
     /// The longest time for which a permanent fault stopped the writes to a shard.
     pub(crate) longest_stall_ms: u64,
     pub(crate) faults: BTreeMap<FaultKind, u64>,
@@ -99,6 +101,7 @@ impl RunStats {
         self.lowered_min_insyncs += other.lowered_min_insyncs;
         self.raised_min_insyncs += other.raised_min_insyncs;
         self.demotions += other.demotions;
+        self.revoked_leases += other.revoked_leases;
         self.longest_stall_ms = self.longest_stall_ms.max(other.longest_stall_ms);
         self.tiering.add(&other.tiering);
         for (fault, count) in &other.faults {

@@ -14,10 +14,12 @@ pub(crate) const FIRST_LIVENESS_SEED: u64 = 2_000_000;
 /// The longest time without an acknowledged write. Simulated timeouts are a fifth of the real ones.
 const MAX_STALL_MS: u64 = 2_500;
 const FAULT_DURATION_MS: u64 = 4_000;
+const ELECTION_MS: u64 = 700;
 
 #[derive(Clone, Copy, Debug)]
 enum PermanentFault {
     Pause,
+    PauseWithLeader,
     HungDisk,
     SlowDisk,
     WalFailure,
@@ -73,6 +75,7 @@ impl SimCluster {
         let peer = peers.choose(&mut self.rng).unwrap();
         let mut faults = vec![
             PermanentFault::Pause,
+            PermanentFault::PauseWithLeader,
             PermanentFault::HungDisk,
             PermanentFault::SlowDisk,
             PermanentFault::WalFailure,
@@ -92,6 +95,10 @@ impl SimCluster {
         let peers = self.nodes.keys().copied();
         match fault {
             PermanentFault::Pause => self.on_node(victim, |node| node.paused_until_ms = u64::MAX),
+            PermanentFault::PauseWithLeader => {
+                self.on_node(victim, |node| node.paused_until_ms = u64::MAX);
+                self.metadata.unavailable_until_ms = self.now_ms + ELECTION_MS;
+            }
             PermanentFault::HungDisk => self.on_node(victim, |node| node.sync_ms = u32::MAX.into()),
             PermanentFault::SlowDisk => self.on_node(victim, |node| node.sync_ms = delay_ms),
             PermanentFault::WalFailure => self.on_node(victim, SimNode::fail_wal),

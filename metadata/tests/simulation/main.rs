@@ -146,7 +146,9 @@ fn invariants_hold_while_replication_settings_change() {
 fn permanent_fault_stops_writes_only_without_demotion() {
     let seeds = seeds(0..100);
     let seeds = FIRST_LIVENESS_SEED + seeds.start..FIRST_LIVENESS_SEED + seeds.end;
+    let checks_coverage = seeds.end - seeds.start >= 100;
     let total = run_all(seeds, None).unwrap_or_else(|violation| panic!("{violation}"));
+    assert!(!checks_coverage || total.revoked_leases > 0, "{total:?}");
     println!("{} demotions, and a stall of at most {} ms", total.demotions, total.longest_stall_ms);
 
     let seeds = FIRST_LIVENESS_SEED..FIRST_LIVENESS_SEED + MUTANT_SEEDS;

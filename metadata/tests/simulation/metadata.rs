@@ -236,6 +236,12 @@ impl SimMetadata {
         gone.map(|(id, _)| *id).collect()
     }
 
+    /// Grants every live node a new lease, as a new leader does.
+    pub(crate) fn renew_leases(&mut self, now_ms: u64) {
+        let live = self.state.data_nodes().filter(|node| node.alive);
+        self.last_heartbeat_ms.extend(live.map(|node| (node.id, now_ms)));
+    }
+
     /// Marks `node` as dead until its next heartbeat.
     pub(crate) fn expire_lease(&mut self, node: NodeId) {
         self.last_heartbeat_ms.insert(node, 0);

@@ -63,8 +63,14 @@ impl SimProbes {
         }
 
         if cluster.metadata.is_unavailable(now_ms) {
+            cluster.metadata.renew_leases(now_ms);
             return self.monitor.reset_contacts();
         }
+        for node in self.monitor.silent_nodes(now_ms) {
+            cluster.stats.revoked_leases += u64::from(cluster.metadata.state.is_alive(node));
+            cluster.metadata.expire_lease(node);
+        }
+
         let changes = self.monitor.tick(&cluster.metadata.state, now_ms);
         cluster.stats.demotions += changes.iter().filter(|(_, demotion)| demotion.is_some()).count() as u64;
         cluster.metadata.state.apply(MetadataCommand::Demote(changes));

@@ -151,7 +151,8 @@ impl ClusterHandle {
 
             let report = self.build_report(address, own_node);
             let call = members.call(REPORT_INTERVAL, |member| {
-                let report = report.clone();
+                // An election can delay the report, and the new leader must learn for how long a node has been silent.
+                let report = self.with_current_pending_times(report.clone());
                 async move { member.report_health(report).await }
             });
             if let Err(error) = call.await {
@@ -194,6 +195,15 @@ impl ClusterHandle {
             problems,
             ..report_peers(&mut state.peers, now_ms, REPORT_INTERVAL_MS)
         }
+    }
+
+    fn with_current_pending_times(&self, mut report: HealthReport) -> HealthReport {
+        let state = self.0.probes.lock();
+        for (node, results) in &mut report.suspects {
+            let history = state.peers.get(&NodeId(*node));
+            results.pending_ms = history.map_or(0, |history| history.pending_ms(monotonic_ms()));
+        }
+        report
     }
 
     /// Sets the reference clock. Returns a message if the system clock differs from it.
