@@ -70,8 +70,8 @@ pub struct Config {
     pub demotion_backoff: HumanDuration,
     /// Interval between heartbeats of the Raft leader.
     pub heartbeat_interval: HumanDuration,
-    /// Minimum time without a heartbeat from the Raft leader before members start an election. The actual
-    /// timeout is random, up to twice this value.
+    /// Base timeout of Raft elections. Members start an election after a random time of three to four times this
+    /// value without a heartbeat from the leader.
     pub election_timeout: HumanDuration,
 }
 
@@ -95,7 +95,7 @@ impl Default for Config {
             demotion_latency: HumanDuration::from_millis(150),
             demotion_backoff: HumanDuration::from_secs(5),
             heartbeat_interval: HumanDuration::from_millis(250),
-            election_timeout: HumanDuration::from_millis(1_250),
+            election_timeout: HumanDuration::from_millis(800),
         }
     }
 }

@@ -60,7 +60,8 @@ const SNAPSHOT_CHUNK_TIMEOUT_MS: u64 = 30_000;
 pub(crate) struct RaftTiming {
     /// Interval between the leader's heartbeats, in milliseconds.
     pub(crate) heartbeat_ms: u64,
-    /// Minimum election timeout, in milliseconds. The maximum is twice this value.
+    /// Minimum election timeout, in milliseconds. The maximum is twice this value. A follower first waits for the
+    /// leader's lease, which equals the maximum.
     pub(crate) election_ms: u64,
 }
 
@@ -91,7 +92,8 @@ pub(crate) struct LeaderStatus {
 pub(crate) struct RaftGroup {
     raft: openraft::Raft<TypeConfig>,
     identity: MemberIdentity,
-    election_ms: u64,
+    /// The time without a heartbeat after which the first follower may start an election.
+    contact_timeout_ms: u64,
     last_contact: network::LastContact,
     /// The metrics, which the Raft task publishes at each of its ticks, and when they were last seen to change.
     progress: Mutex<(watch::Receiver<RaftMetrics<u64, BasicNode>>, Instant)>,
@@ -130,7 +132,7 @@ impl RaftGroup {
             .await
             .map_err(Error::internal)?;
         let progress = Mutex::new((raft.metrics(), Instant::now()));
-        Ok(Self { raft, identity, election_ms: timing.election_ms, last_contact, progress })
+        Ok(Self { raft, identity, contact_timeout_ms: timing.election_ms * 3, last_contact, progress })
     }
 
     /// Returns this member's ID and cluster.
@@ -157,7 +159,7 @@ impl RaftGroup {
             metrics.mark_unchanged();
             *changed_at = Instant::now();
         }
-        changed_at.elapsed() > Duration::from_millis(self.election_ms * 2)
+        changed_at.elapsed() > Duration::from_millis(self.contact_timeout_ms)
     }
 
     pub(crate) fn leader_status(&self) -> LeaderStatus {
@@ -169,7 +171,7 @@ impl RaftGroup {
         let leader = metrics.current_leader.filter(|_| is_sole_voter || !is_stalled).unwrap_or(0);
         let in_leader_state = metrics.state == ServerState::Leader && leader == self.identity.member;
         let has_recent_quorum =
-            metrics.millis_since_quorum_ack.is_some_and(|age_ms| age_ms < self.election_ms * 2);
+            metrics.millis_since_quorum_ack.is_some_and(|age_ms| age_ms < self.contact_timeout_ms);
         let is_leader = in_leader_state && (is_sole_voter || has_recent_quorum);
         // A removed member still reports its last leader, but receives no more updates.
         let is_member = membership.get_node(&self.identity.member).is_some();

@@ -119,7 +119,7 @@ impl RaftGroup {
                 return self.change_membership(ChangeMembers::ReplaceAllVoters(voters)).await;
             }
 
-            if started.elapsed() > Duration::from_millis(self.election_ms * 2) {
+            if started.elapsed() > Duration::from_millis(self.contact_timeout_ms) {
                 let names = unresponsive.iter().map(u64::to_string).collect::<Vec<_>>().join(", ");
                 let message = format!(
                     "the {} remaining members would have no majority, because these members are \

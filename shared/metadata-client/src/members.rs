@@ -17,6 +17,8 @@ use crate::metrics::ClientMetrics;
 pub(crate) const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
 const MIN_BACKOFF: Duration = Duration::from_millis(50);
 const MAX_BACKOFF: Duration = Duration::from_secs(1);
+/// Maximum backoff while no leader is found. A failover waits for the first calls to the new leader.
+const MAX_ELECTION_BACKOFF: Duration = Duration::from_millis(200);
 
 /// Client for the members of the metadata group. A connection is driven by the runtime that opened it, so
 /// each runtime, such as the heartbeat thread's, needs a separate client.
@@ -185,11 +187,17 @@ impl MemberClient {
                 }
             };
             self.metrics.retries.inc();
-            // During an election, two members may name each other as leader, so only a few hints skip the
-            // backoff.
+            // During an election, two members may name each other as leader, so only a few hints in a row skip
+            // the backoff.
             let follows_hint = self.record_failure(&address, &error) && hints_followed < self.address_count();
-            hints_followed += usize::from(follows_hint);
-            let delay = if follows_hint { Duration::ZERO } else { backoff.next_delay() };
+            hints_followed = if follows_hint { hints_followed + 1 } else { 0 };
+            let delay = match error.kind {
+                _ if follows_hint => Duration::ZERO,
+                ErrorKind::NotServing | ErrorKind::Unavailable => {
+                    backoff.next_delay().min(MAX_ELECTION_BACKOFF)
+                }
+                _ => backoff.next_delay(),
+            };
             // If this error is only a leader hint, report the previous error instead, which explains why the
             // leader is unreachable.
             let error = previous_error.take().filter(|_| leader_hint(&error).is_some()).unwrap_or(error);
