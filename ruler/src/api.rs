@@ -43,6 +43,12 @@ fn request_tenants(headers: &HeaderMap) -> Result<BTreeSet<Tenant>, ApiError> {
 
 type QueryParams = Result<Query<Vec<(String, String)>>, QueryRejection>;
 
+fn allows_partial(parameters: &[(String, String)], headers: &HeaderMap) -> Result<bool, ApiError> {
+    let parameter = parameters.iter().find(|(name, _)| name == "partial_response");
+    tricord_api::allows_partial(parameter.map_or("", |(_, value)| value.as_str()), headers)
+        .map_err(ApiError::bad_request)
+}
+
 async fn list_rules(
     State(context): State<Arc<RulerContext>>,
     headers: HeaderMap,
@@ -51,7 +57,9 @@ async fn list_rules(
     let Query(parameters) = parameters.map_err(|error| ApiError::bad_request(error.body_text()))?;
     let filter = state::RulesFilter::from_params(&parameters).map_err(ApiError::bad_request)?;
     let tenants = request_tenants(&headers)?;
-    let mut listing = state::collect_groups(&context, &tenants, &parameters, &headers).await?;
+    let allows_partial = allows_partial(&parameters, &headers)?;
+    let mut listing =
+        state::collect_groups(&context, &tenants, &parameters, &headers, allows_partial).await?;
     listing.warnings.extend(tenants.iter().flat_map(|tenant| context.groups.warnings(tenant)));
 
     let data = filter.render(&listing.groups).map_err(ApiError::bad_request)?;
@@ -71,11 +79,13 @@ async fn list_alerts(
 
     let tenants = request_tenants(&headers)?;
     let alerting_only = [("type".to_owned(), "alert".to_owned())];
-    let mut listing = state::collect_groups(&context, &tenants, &alerting_only, &headers).await?;
+    let allows_partial = allows_partial(&parameters, &headers)?;
+    let mut listing =
+        state::collect_groups(&context, &tenants, &alerting_only, &headers, allows_partial).await?;
+    listing.warnings.extend(state::unknown_alerts_warning(&listing.groups));
     let mut alerts = state::render_alerts(&listing.groups);
 
     if includes_incidents {
-        listing.warnings.extend(state::unknown_alerts_warning(&listing.groups));
         let tenants: Vec<Tenant> = tenants.into_iter().collect();
         add_incidents(&enricher, &tenants, &mut alerts, tricord_runtime::now_ms()).await;
     }

@@ -274,10 +274,10 @@ impl GroupStore for ClusterGroupStore {
         self.leases.read().as_ref().is_some_and(|leases| leases.is_last_holder(&notification_key(tenant)))
     }
 
-    fn owner(&self, key: &GroupKey) -> Option<String> {
+    fn peers(&self) -> Vec<String> {
         let stored = self.stored.lock();
-        let address = stored.raw.ruler(&rule_key(key)).filter(|address| *address != self.own_address)?;
-        Some(format!("{}://{address}", self.scheme))
+        let others = stored.raw.rulers.keys().filter(|address| **address != self.own_address);
+        others.map(|address| format!("{}://{address}", self.scheme)).collect()
     }
 
     fn warnings(&self, tenant: &Tenant) -> Vec<String> {

@@ -87,9 +87,9 @@ pub trait GroupStore: Send + Sync + 'static {
         false
     }
 
-    /// Returns the base URL of the process that evaluates a group, if it is known and is not this process.
-    fn owner(&self, _key: &GroupKey) -> Option<String> {
-        None
+    /// Returns the base URLs of the other processes that evaluate rules.
+    fn peers(&self) -> Vec<String> {
+        Vec::new()
     }
 
     /// Returns the reasons why groups of `tenant` are missing or out of date.

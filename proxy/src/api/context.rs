@@ -5,7 +5,6 @@ use axum::extract::{FromRequest, Request};
 use axum::http::request::Parts;
 use axum::http::{HeaderMap, Method};
 use axum::response::Response;
-use tricord_api::client::PARTIAL_RESPONSE_HEADER;
 use tricord_auth::{Route, RouteOption, audit_detail};
 use tricord_federation::CLUSTERS_HEADER;
 use tricord_metadata_client::Precondition;
@@ -116,22 +115,9 @@ fn audit_parameters(parts: &Parts, params: &RequestParams) {
     }
 }
 
-/// Grafana sets this header when it evaluates an alert rule, whose warnings it does not show.
-const GRAFANA_ALERT_HEADER: &str = "fromalert";
-
 /// Returns whether the parameter `partial_response`, or else its header, allows a partial result with warnings.
 fn allows_partial(params: &RequestParams, headers: &HeaderMap) -> Result<bool, Error> {
-    let value = match params.get("partial_response") {
-        "" if !headers.contains_key(GRAFANA_ALERT_HEADER) => header_text(headers, PARTIAL_RESPONSE_HEADER),
-        value => value,
-    };
-
-    // The numbers and booleans are for Thanos compatibility.
-    match value {
-        "allow" | "true" | "1" => Ok(true),
-        "" | "deny" | "false" | "0" => Ok(false),
-        _ => Err(Error::BadData(format!("invalid partial_response {value:?}: use allow or deny"))),
-    }
+    tricord_api::allows_partial(params.get("partial_response"), headers).map_err(Error::BadData)
 }
 
 impl RequestContext {

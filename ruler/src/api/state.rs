@@ -20,15 +20,25 @@ use crate::groups::GroupKey;
 /// Go's zero `time.Time`, which Prometheus reports for a rule that has never been evaluated.
 const GO_ZERO_TIME: &str = "0001-01-01T00:00:00Z";
 
-/// A rule group and the status of its last evaluation.
+/// A rule group in a response.
 pub(super) struct GroupView {
     key: GroupKey,
+    source: GroupSource,
+}
+
+/// The process from which the definition and state of a group are taken.
+enum GroupSource {
+    Local(LocalGroup),
+    /// The group as rendered and filtered by a peer.
+    Peer(Value),
+}
+
+/// A rule group that this process has, and the status of its last evaluation here.
+struct LocalGroup {
     group: Arc<RuleGroup>,
     interval_ms: i64,
     query_offset_ms: i64,
     status: Option<Arc<GroupStatus>>,
-    /// The group as rendered and filtered by the peer that evaluates it.
-    peer_json: Option<Value>,
 }
 
 /// The groups for a response, with a warning for each peer that could not be queried.
@@ -37,46 +47,52 @@ pub(super) struct GroupListing {
     pub(super) warnings: Vec<String>,
 }
 
-/// Returns the groups of `tenants`, sorted by file and name. The state of groups that peers evaluate is
-/// fetched from them, using the same filters but no pagination.
+/// Returns the groups of `tenants` on all rulers, sorted by file and name. Peers get the same filters but no
+/// pagination. A failed peer is an error, unless `allows_partial` is set.
 pub(super) async fn collect_groups(
     context: &RulerContext,
     tenants: &BTreeSet<Tenant>,
     parameters: &[(String, String)],
     headers: &HeaderMap,
+    allows_partial: bool,
 ) -> Result<GroupListing, ApiError> {
+    let mut peer_groups = peers::PeerGroups::default();
+    if !tricord_http_server::is_peer_request(headers) {
+        let is_filter = |(name, _): &&(String, String)| !name.starts_with("group_");
+        let filters: Vec<_> = parameters.iter().filter(is_filter).cloned().collect();
+        peer_groups = peers::fetch_groups(context.groups.peers(), tenants, &filters, headers).await;
+    }
+    if !allows_partial && !peer_groups.failures.is_empty() {
+        return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, peer_groups.failures.join("; ")));
+    }
+
     let group_set = context.groups.all().await;
     let group_set =
         group_set.map_err(|error| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string()))?;
 
     let settings = context.settings();
     let mut groups = Vec::new();
-    let mut owners = BTreeSet::new();
     for (key, group) in group_set.groups.iter().filter(|(key, _)| tenants.contains(&key.tenant)) {
-        let key = key.clone();
-        let group = Arc::clone(group);
-        let interval_ms = group.interval_ms.unwrap_or(settings.interval_ms);
-        let query_offset_ms = group.query_offset_ms.unwrap_or(settings.query_offset_ms);
-        let status = context.group_status(&key).filter(|status| **status.state.group() == *group);
-        if status.is_none() && context.groups.lease(&key).is_none() {
-            owners.extend(context.groups.owner(&key));
-        }
-        groups.push(GroupView { key, group, interval_ms, query_offset_ms, status, peer_json: None });
+        let local = LocalGroup {
+            group: Arc::clone(group),
+            interval_ms: group.interval_ms.unwrap_or(settings.interval_ms),
+            query_offset_ms: group.query_offset_ms.unwrap_or(settings.query_offset_ms),
+            status: context.group_status(key).filter(|status| status.state.group() == group),
+        };
+
+        let source = match peer_groups.groups.remove(key) {
+            Some(json) if local.status.is_none() && peers::has_results(&json) => GroupSource::Peer(json),
+            _ => GroupSource::Local(local),
+        };
+        groups.push(GroupView { key: key.clone(), source });
     }
 
-    let mut warnings = Vec::new();
-    if !owners.is_empty() && !tricord_http_server::is_peer_request(headers) {
-        let is_filter = |(name, _): &&(String, String)| !name.starts_with("group_");
-        let filters: Vec<_> = parameters.iter().filter(is_filter).cloned().collect();
-        let mut peer_groups = peers::fetch_groups(&owners, &filters, headers).await;
-        for view in groups.iter_mut().filter(|view| view.status.is_none()) {
-            view.peer_json = peer_groups.groups.remove(&(view.key.namespace.clone(), view.key.name.clone()));
-        }
-        warnings = peer_groups.warnings;
-    }
-
-    groups.sort_by(|a, b| (&a.key.namespace, &a.key.name).cmp(&(&b.key.namespace, &b.key.name)));
-    Ok(GroupListing { groups, warnings })
+    let only_on_peers = peer_groups.groups.into_iter();
+    groups.extend(only_on_peers.map(|(key, json)| GroupView { key, source: GroupSource::Peer(json) }));
+    groups.sort_by(|GroupView { key: a, .. }, GroupView { key: b, .. }| {
+        (&a.namespace, &a.name, &a.tenant).cmp(&(&b.namespace, &b.name, &b.tenant))
+    });
+    Ok(GroupListing { groups, warnings: peer_groups.failures })
 }
 
 /// The filter and pagination parameters of a rules request.
@@ -188,10 +204,13 @@ impl RulesFilter {
 
     /// Renders a group with its matching rules. Returns `None` if no rule matches.
     fn render_group(&self, view: &GroupView) -> Option<Value> {
-        if view.peer_json.is_some() {
-            return view.peer_json.clone();
+        match &view.source {
+            GroupSource::Local(local) => self.render_local_group(&view.key, local),
+            GroupSource::Peer(json) => Some(json.clone()),
         }
+    }
 
+    fn render_local_group(&self, key: &GroupKey, view: &LocalGroup) -> Option<Value> {
         let rules: Vec<Value> = (0..view.group.rules.len())
             .filter_map(|index| self.render_rule_if_matching(view, index))
             .chain(
@@ -207,8 +226,8 @@ impl RulesFilter {
         let not_evaluated = EvaluationStats::default();
         let stats = view.status.as_ref().map_or(&not_evaluated, |status| &status.group_stats);
         let mut rendered = json!({
-            "name": view.key.name,
-            "file": view.key.namespace,
+            "name": key.name,
+            "file": key.namespace,
             "interval": json_seconds(view.interval_ms),
             "limit": view.group.limit,
             "evaluationTime": stats.duration.as_secs_f64(),
@@ -217,7 +236,6 @@ impl RulesFilter {
         });
 
         if self.includes_schedule {
-            let key = &view.key;
             let schedule =
                 GroupSchedule::new(key.tenant.as_str(), &key.namespace, &view.group, view.interval_ms);
             let phase_ms = if view.group.scheduled_rules.is_empty() { schedule.at_or_after(0) } else { 0 };
@@ -227,13 +245,13 @@ impl RulesFilter {
         Some(rendered)
     }
 
-    fn render_rule_if_matching(&self, view: &GroupView, index: usize) -> Option<Value> {
+    fn render_rule_if_matching(&self, view: &LocalGroup, index: usize) -> Option<Value> {
         let rule = view.group.rules.get(index)?;
         let is_match = self.matches_rule(&rule.name, &rule.labels, rule.alerting().is_some());
         is_match.then(|| self.render_rule(rule, view.status.as_deref(), index))
     }
 
-    fn render_scheduled_rule_if_matching(&self, view: &GroupView, index: usize) -> Option<Value> {
+    fn render_scheduled_rule_if_matching(&self, view: &LocalGroup, index: usize) -> Option<Value> {
         let rule = view.group.scheduled_rules.get(index)?;
         let status = view.status.as_ref().and_then(|status| status.scheduled_rules.get(index));
         let status = status.cloned().unwrap_or_default();
@@ -304,11 +322,20 @@ fn rule_stats(status: Option<&GroupStatus>, state: Option<&RuleState>, index: us
 
 /// Renders all pending and firing alerts.
 pub(super) fn render_alerts(groups: &[GroupView]) -> Vec<Value> {
-    let statuses = groups.iter().filter_map(|view| view.status.as_ref());
-    let rules = statuses.flat_map(|status| status.state.rules());
-    let local = rules.flat_map(|(_, state)| state.active_alerts()).map(render_alert);
-    let peer_rules = groups.iter().filter_map(|view| view.peer_json.as_ref()?["rules"].as_array()).flatten();
-    local.chain(peer_rules.filter_map(|rule| rule["alerts"].as_array()).flatten().cloned()).collect()
+    let mut alerts = Vec::new();
+    for view in groups {
+        match &view.source {
+            GroupSource::Local(local) => {
+                let rules = local.status.iter().flat_map(|status| status.state.rules());
+                alerts.extend(rules.flat_map(|(_, state)| state.active_alerts()).map(render_alert));
+            }
+            GroupSource::Peer(group) => {
+                let rules = group["rules"].as_array().into_iter().flatten();
+                alerts.extend(rules.filter_map(|rule| rule["alerts"].as_array()).flatten().cloned());
+            }
+        }
+    }
+    alerts
 }
 
 /// Returns a warning if the alerts of some rules are unknown, such as while a group moves to another proxy.
@@ -320,15 +347,17 @@ pub(super) fn unknown_alerts_warning(groups: &[GroupView]) -> Option<String> {
 }
 
 fn count_unknown_alerting_rules(view: &GroupView) -> usize {
-    match (&view.peer_json, &view.status) {
-        (Some(group), _) => {
+    match &view.source {
+        GroupSource::Peer(group) => {
             group["rules"].as_array().into_iter().flatten().filter(|rule| rule["state"] == "unknown").count()
         }
-        (None, Some(status)) => {
+        GroupSource::Local(LocalGroup { status: Some(status), .. }) => {
             let alerting = status.state.rules().filter(|(rule, _)| rule.alerting().is_some());
             alerting.filter(|(_, state)| matches!(state.health(), RuleHealth::Unknown)).count()
         }
-        (None, None) => view.group.rules.iter().filter(|rule| rule.alerting().is_some()).count(),
+        GroupSource::Local(local) => {
+            local.group.rules.iter().filter(|rule| rule.alerting().is_some()).count()
+        }
     }
 }
 
@@ -402,7 +431,8 @@ mod tests {
         );
         let group = Arc::new(RuleGroup::parse(&text).unwrap());
         let key = GroupKey { tenant: Tenant::default(), namespace: "f".to_owned(), name: name.to_owned() };
-        GroupView { key, group, interval_ms: 30_000, query_offset_ms: 5000, status: None, peer_json: None }
+        let local = LocalGroup { group, interval_ms: 30_000, query_offset_ms: 5000, status: None };
+        GroupView { key, source: GroupSource::Local(local) }
     }
 
     fn request(parameters: &str) -> Result<Value, String> {
@@ -474,8 +504,8 @@ mod tests {
 
     #[test]
     fn warns_only_about_alerting_rules_without_a_result() {
-        let peer_json = Some(json!({ "rules": [{ "state": "inactive" }] }));
-        let evaluated = || GroupView { peer_json: peer_json.clone(), ..group_view("g1") };
+        let peer_json = json!({ "rules": [{ "state": "inactive" }] });
+        let evaluated = || GroupView { source: GroupSource::Peer(peer_json.clone()), ..group_view("g1") };
         assert_eq!(unknown_alerts_warning(&[evaluated()]), None);
         let warning = unknown_alerts_warning(&[evaluated(), group_view("g2")]).unwrap();
         assert!(warning.starts_with("alerts may be missing: 1 of"), "{warning}");

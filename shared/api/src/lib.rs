@@ -11,6 +11,7 @@ mod endpoint;
 mod envelope;
 pub mod openapi;
 pub mod parameters;
+mod partial_response;
 pub mod routes;
 pub mod time;
 pub mod types;
@@ -18,4 +19,5 @@ mod undeclared;
 
 pub use endpoint::{BindEndpoint, Endpoint, Opaque, RouteEntry, RouteGroup};
 pub use envelope::{ApiError, Envelope};
+pub use partial_response::allows_partial;
 pub use undeclared::{RouterSelector, declared_only};
