@@ -9,6 +9,7 @@ mod incidents;
 mod links;
 pub(crate) mod mock_alertmanager;
 mod outages;
+mod peers;
 mod prometheus_parity;
 mod random;
 pub(crate) mod real_alertmanager;

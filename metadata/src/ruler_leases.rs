@@ -15,7 +15,12 @@
 //!   empty list means that there are no leases.
 //!
 //! The holder of a lease also sends notifications. A ruler that can decrypt fewer receivers than another one therefore
-//! gets no renewals, and is removed like a ruler that has died.
+//! gets no renewals of buckets, and is removed like a ruler that has died.
+//!
+//! Only some rulers may have a group from a file, so each such group has its own lease. The owner of the group's
+//! bucket gets it if it has the group. Otherwise the first ruler that requests the lease gets and keeps it. A new
+//! leader learns these leases from their holders, so it grants a lease of which it has no record only after all
+//! rulers have reported, or after one lease duration.
 //!
 //! [`RulerLeaseManager`] makes the decisions. It does no I/O and takes the time as an argument.
 
@@ -38,6 +43,16 @@ struct LastRequest {
     time: Instant,
     address: String,
     unusable_receivers: u32,
+    file_groups: FileGroups,
+}
+
+/// The file groups that a ruler has.
+enum FileGroups {
+    /// The ruler has sent no request in this term.
+    Unreported,
+    /// The ruler's version evaluates the file groups in its buckets without separate leases.
+    ByBucket,
+    Listed(BTreeSet<u32>),
 }
 
 /// The leader's in-memory record of rulers and their leases. None of it is replicated.
@@ -51,7 +66,7 @@ pub(crate) struct RulerLeaseManager {
     /// Rulers that are being removed. They get no leases until they are removed and the given time has
     /// passed.
     departing: BTreeMap<String, Instant>,
-    /// The holder and expiry time of the last lease on each bucket.
+    /// The holder and expiry time of the last lease on each bucket and file group.
     leases: BTreeMap<u32, (String, Instant)>,
 }
 
@@ -128,10 +143,16 @@ impl RulerLeaseManager {
             last.unusable_receivers = unusable_receivers;
         }
         if self.last_requests.values().any(|other| other.unusable_receivers < unusable_receivers) {
-            return self.response(Vec::new(), self.lease / 4);
+            let groups = self.grant_file_groups(state, request, &[], now);
+            return self.response(groups, self.lease / 4);
         }
 
-        let last = LastRequest { time: now, address: request.address.clone(), unusable_receivers };
+        let file_groups = match &request.file_groups {
+            Some(groups) => FileGroups::Listed(groups.ids.iter().copied().collect()),
+            None => FileGroups::ByBucket,
+        };
+        let last =
+            LastRequest { time: now, address: request.address.clone(), unusable_receivers, file_groups };
         self.last_requests.insert(request.ruler.clone(), last);
 
         let mut next_request_delay = if registered.is_some() { self.lease / 4 } else { FAST_RETRY_DELAY };
@@ -152,13 +173,74 @@ impl RulerLeaseManager {
             }
         }
 
+        let groups = self.grant_file_groups(state, request, &buckets, now);
+        buckets.extend(groups);
         self.response(buckets, next_request_delay)
+    }
+
+    /// Grants a ruler leases on those of its file groups that are in its `buckets`, or that the owners of their
+    /// buckets do not have.
+    fn grant_file_groups(
+        &mut self,
+        state: &ClusterState,
+        request: &pb::LeaseRulesRequest,
+        buckets: &[pb::RuleBucket],
+        now: Instant,
+    ) -> Vec<pb::RuleBucket> {
+        let Some(requested) = &request.file_groups else { return Vec::new() };
+
+        let lease_with_grace = self.lease_with_grace();
+        let previous_leases_end = self.term_start + lease_with_grace;
+        if now < previous_leases_end {
+            for held in request.held.iter().filter(|held| held.bucket >= RULE_BUCKETS) {
+                self.leases
+                    .entry(held.bucket)
+                    .or_insert_with(|| (request.ruler.clone(), previous_leases_end));
+            }
+        }
+
+        let mut owners: BTreeMap<u32, &FileGroups> = BTreeMap::new();
+        let mut have_all_reported = true;
+        for (id, ruler) in &state.rules.rulers {
+            match self.last_requests.get(id).map(|last| &last.file_groups) {
+                None | Some(FileGroups::Unreported) => have_all_reported = false,
+                Some(groups) => owners.extend(ruler.buckets.keys().map(|bucket| (*bucket, groups))),
+            }
+        }
+
+        let own_buckets: BTreeSet<u32> = buckets.iter().map(|lease| lease.bucket).collect();
+        let mut granted = Vec::new();
+        for id in requested.ids.iter().copied().filter(|id| *id >= RULE_BUCKETS) {
+            let (is_holder, is_free) = match self.leases.get(&id) {
+                Some((holder, until)) => (*holder == request.ruler, *until <= now),
+                None => (false, have_all_reported || previous_leases_end <= now),
+            };
+
+            let bucket = id % RULE_BUCKETS;
+            let is_eligible = match owners.get(&bucket) {
+                _ if own_buckets.contains(&bucket) => true,
+                Some(FileGroups::Listed(groups)) => !groups.contains(&id),
+                Some(_) => false,
+                None => is_holder,
+            };
+
+            if is_eligible && (is_holder || is_free) {
+                self.leases.insert(id, (request.ruler.clone(), now + lease_with_grace));
+                granted.push(pb::RuleBucket { bucket: id, epoch: 0 });
+            }
+        }
+        granted
     }
 
     fn response(&self, buckets: Vec<pb::RuleBucket>, next_request_delay: Duration) -> pb::LeaseRulesResponse {
         // Round up, so that the old lease has expired when the ruler retries.
         let next_ms = next_request_delay.as_millis() as u64 + 1;
-        pb::LeaseRulesResponse { buckets, lease_ms: self.lease.as_millis() as u64, next_ms }
+        pb::LeaseRulesResponse {
+            buckets,
+            lease_ms: self.lease.as_millis() as u64,
+            next_ms,
+            has_file_groups: true,
+        }
     }
 
     /// Returns a command that redistributes the buckets if the set of live rulers has changed. Call this
@@ -170,8 +252,12 @@ impl RulerLeaseManager {
         let lease_with_grace = self.lease_with_grace();
         for (id, ruler) in &rules.rulers {
             if !self.departing.contains_key(id) {
-                let assumed =
-                    || LastRequest { time: now, address: ruler.address.clone(), unusable_receivers: 0 };
+                let assumed = || LastRequest {
+                    time: now,
+                    address: ruler.address.clone(),
+                    unusable_receivers: 0,
+                    file_groups: FileGroups::Unreported,
+                };
                 self.last_requests.entry(id.clone()).or_insert_with(assumed);
             }
         }
@@ -181,6 +267,8 @@ impl RulerLeaseManager {
             self.last_requests.values_mut().for_each(|last| last.time = now);
         }
         self.last_tick = now;
+
+        self.leases.retain(|id, (_, until)| *id < RULE_BUCKETS || now < *until);
 
         let departing = &mut self.departing;
         self.last_requests.retain(|id, last| {

@@ -1,5 +1,5 @@
 //! The rule groups of a cluster: those stored in metadata, which the HTTP API can change, and those from rule
-//! files, which are read-only. Metadata leases each group to one process at a time.
+//! files, which are read-only. Metadata leases each group to one of the processes that have it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,6 +30,8 @@ pub struct ClusterGroupStore {
     scheme: &'static str,
     unusable_receivers: Arc<AtomicU32>,
     files: RwLock<GroupMap>,
+    /// The IDs of `files`, for lease requests.
+    file_group_ids: watch::Sender<Vec<u32>>,
     objects: RwLock<RuleObjectStatus>,
     stored: Mutex<StoredGroups>,
     /// The union of `files` and `stored`.
@@ -65,6 +67,7 @@ impl ClusterGroupStore {
             scheme,
             unusable_receivers: Arc::default(),
             files: RwLock::default(),
+            file_group_ids: watch::Sender::default(),
             objects: RwLock::default(),
             stored: Mutex::default(),
             all: watch::Sender::default(),
@@ -81,7 +84,9 @@ impl ClusterGroupStore {
 
     /// Replaces all groups from rule files.
     pub fn set_files(&self, groups: GroupMap) {
+        let ids = groups.keys().map(|key| rule_key(key).file_group_id()).collect();
         *self.files.write() = groups;
+        self.file_group_ids.send_replace(ids);
         self.publish();
     }
 
@@ -158,7 +163,8 @@ impl ClusterGroupStore {
         if self.leases.read().is_some() {
             return;
         }
-        match self.cluster.start_rule_leases(&self.own_address, self.unusable_receivers()) {
+        let file_groups = self.file_group_ids.subscribe();
+        match self.cluster.start_rule_leases(&self.own_address, self.unusable_receivers(), file_groups) {
             Ok(leases) => *self.leases.write() = Some(leases),
             Err(error) => {
                 tracing::error!(%error, "failed to request rule group leases; this process will not evaluate rules")
@@ -262,7 +268,13 @@ impl GroupStore for ClusterGroupStore {
     }
 
     fn lease(&self, key: &GroupKey) -> Option<Instant> {
-        self.leases.read().as_ref()?.lease(&rule_key(key)).map(|lease| lease.until)
+        let is_from_file = self.files.read().contains_key(key);
+        let leases = self.leases.read();
+        let lease = match is_from_file {
+            true => leases.as_ref()?.file_group_lease(&rule_key(key)),
+            false => leases.as_ref()?.lease(&rule_key(key)),
+        };
+        lease.map(|lease| lease.until)
     }
 
     fn is_detached(&self, key: &GroupKey) -> bool {

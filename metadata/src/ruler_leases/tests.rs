@@ -275,6 +275,8 @@ struct Fixture {
     now: Instant,
     leases: BTreeMap<&'static str, RuleBuckets>,
     without_key: Vec<&'static str>,
+    /// The file groups of each ruler. A ruler without an entry behaves like 0.3.0.
+    files: BTreeMap<&'static str, Vec<u32>>,
 }
 
 impl Fixture {
@@ -287,6 +289,7 @@ impl Fixture {
             now,
             leases: BTreeMap::new(),
             without_key: Vec::new(),
+            files: BTreeMap::new(),
         }
     }
 
@@ -297,6 +300,7 @@ impl Fixture {
             held: leases.to_proto(),
             leaving,
             unusable_receivers: self.without_key.contains(&ruler).into(),
+            file_groups: self.files.get(ruler).map(|ids| pb::FileGroups { ids: ids.clone() }),
             ..Default::default()
         };
         let response = self.manager.grant_leases(&self.state, self.term, &request, self.now);
@@ -334,6 +338,54 @@ fn a_ruler_without_the_secret_key_has_leases_only_if_no_live_ruler_has_the_key()
     check(&mut fixture, &["a", "b", "c"], &[0, 0, 256]);
     check(&mut fixture, &["a", "b"], &[128, 128]);
     fixture.without_key = vec!["a"];
+    check(&mut fixture, &["a", "b"], &[0, 256]);
+}
+
+#[test]
+fn a_file_group_is_leased_to_one_of_the_rulers_that_have_it() {
+    let groups = Vec::from_iter(RULE_BUCKETS..2 * RULE_BUCKETS);
+    let group_counts = |fixture: &Fixture, rulers: &[&'static str]| {
+        let held = |ruler: &&'static str| {
+            let leases = fixture.leases[ruler].active_leases(fixture.now);
+            Vec::from_iter(leases.map(|(id, _)| id).filter(|id| *id >= RULE_BUCKETS))
+        };
+        let counts = Vec::from_iter(rulers.iter().map(|ruler| held(ruler).len()));
+        let distinct = BTreeSet::from_iter(rulers.iter().flat_map(held));
+        assert_eq!(distinct.len(), counts.iter().sum::<usize>(), "a group has two holders");
+        counts
+    };
+    let check = |fixture: &mut Fixture, rulers: &[&'static str], expected: &[usize]| {
+        for _ in 0..5 * LEASE_MS / 100 {
+            fixture.advance(100, rulers);
+            group_counts(fixture, rulers);
+        }
+        assert_eq!(group_counts(fixture, rulers), expected);
+    };
+
+    let mut fixture = Fixture::new();
+    fixture.files = BTreeMap::from([("a", groups.clone()), ("b", Vec::new())]);
+    check(&mut fixture, &["a", "b"], &[256, 0]);
+
+    // The holder keeps its groups under a new leader, even before the owner of their buckets reports.
+    fixture.term += 1;
+    fixture.advance(LEASE_MS, &["a"]);
+    assert_eq!(group_counts(&fixture, &["a"]), [256]);
+    check(&mut fixture, &["a", "b"], &[256, 0]);
+
+    // A file arrives together with a new leader, and is later removed from the first ruler.
+    fixture.term += 1;
+    fixture.files.insert("b", groups);
+    check(&mut fixture, &["b", "a"], &[128, 128]);
+    fixture.files.insert("a", Vec::new());
+    check(&mut fixture, &["a", "b"], &[0, 256]);
+
+    // An earlier version evaluates the groups in its buckets without reporting them.
+    fixture.files.remove("a");
+    check(&mut fixture, &["a", "b"], &[0, 128]);
+
+    // A ruler that gets no buckets still runs the groups that only it has.
+    fixture.files.insert("a", Vec::new());
+    fixture.without_key = vec!["b"];
     check(&mut fixture, &["a", "b"], &[0, 256]);
 }
 

@@ -42,6 +42,15 @@ impl RuleKey {
         tricord_routing::series_shard(&self.tenant, &Labels::from_pairs(labels), RULE_BUCKETS).0
     }
 
+    /// Returns the ID under which the group is leased if it comes from a file. The ID is at least [`RULE_BUCKETS`],
+    /// and its remainder is the group's bucket. Two groups with the same ID share a lease.
+    #[must_use]
+    pub fn file_group_id(&self) -> u32 {
+        let labels = Labels::from_pairs([("file", &*self.namespace), ("group", &*self.group)]);
+        let hash = tricord_routing::series_shard(&self.tenant, &labels, u32::MAX / RULE_BUCKETS).0;
+        (hash + 1) * RULE_BUCKETS + self.bucket()
+    }
+
     /// Returns the key in the collection of rule groups. Names contain no control characters.
     #[must_use]
     pub fn to_record_key(&self) -> String {
@@ -145,7 +154,7 @@ pub struct RuleLease {
     pub until: Instant,
 }
 
-/// The buckets that are leased to a process.
+/// The buckets and [file groups](RuleKey::file_group_id) that are leased to a process.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RuleBuckets(BTreeMap<u32, RuleLease>);
 
@@ -254,7 +263,7 @@ mod tests {
                 .map(|(bucket, epoch)| pb::RuleBucket { bucket: *bucket, epoch: *epoch })
                 .collect(),
             lease_ms: 10_000,
-            next_ms: 0,
+            ..Default::default()
         };
         let first = RuleBuckets::default().with_renewal(&response(&[(1, 7), (2, 7)]), at(0));
         let second = first.with_renewal(&response(&[(1, 7)]), at(4));

@@ -1,8 +1,9 @@
-//! Acquires leases on the rule group buckets that this process evaluates, and renews them in the background.
+//! Acquires leases on the buckets and file groups that this process evaluates, and renews them in the background.
 //!
 //! A lease is measured from the time its request was sent, so it expires in this process before the metadata
 //! service grants the bucket to another process. A lease is long enough to outlast a leader election.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::{Duration, Instant};
@@ -15,7 +16,7 @@ use uuid::Uuid;
 
 use super::ClusterHandle;
 use crate::members::MemberClient;
-use crate::rules::{RuleBuckets, RuleKey, RuleLease};
+use crate::rules::{RULE_BUCKETS, RuleBuckets, RuleKey, RuleLease};
 
 /// Total timeout for a lease request, including the final request that releases the leases at shutdown.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
@@ -51,13 +52,20 @@ impl RuleLeases {
         self.buckets().lease(key.bucket(), Instant::now())
     }
 
+    /// Like [`Self::lease`], for a group that this process has loaded from a file.
+    #[must_use]
+    pub fn file_group_lease(&self, key: &RuleKey) -> Option<RuleLease> {
+        self.buckets().lease(key.file_group_id(), Instant::now())
+    }
+
     /// Returns whether this process held the lease until it expired because the metadata service is unreachable.
     /// Another process may hold it now.
     #[must_use]
     pub fn is_last_holder(&self, key: &RuleKey) -> bool {
+        let buckets = self.buckets();
+        let has_expired = |id: u32| buckets.lease(id, Instant::now()).is_none() && buckets.was_renewed(id);
         self.is_failing.load(Ordering::Relaxed)
-            && self.lease(key).is_none()
-            && self.buckets().was_renewed(key.bucket())
+            && (has_expired(key.bucket()) || has_expired(key.file_group_id()))
     }
 
     /// Returns all leases as of the last renewal.
@@ -91,6 +99,7 @@ pub(super) struct LeaseRenewer {
     ruler_id: String,
     address: String,
     unusable_receivers: Arc<AtomicU32>,
+    file_groups: watch::Receiver<Vec<u32>>,
     /// Whether the last request failed.
     is_failing: Arc<AtomicBool>,
 }
@@ -101,6 +110,7 @@ impl LeaseRenewer {
         members: MemberClient,
         address: &str,
         unusable_receivers: Arc<AtomicU32>,
+        file_groups: watch::Receiver<Vec<u32>>,
     ) -> Self {
         Self {
             cluster,
@@ -108,6 +118,7 @@ impl LeaseRenewer {
             ruler_id: Uuid::new_v4().simple().to_string(),
             address: address.to_owned(),
             unusable_receivers,
+            file_groups,
             is_failing: Arc::default(),
         }
     }
@@ -138,10 +149,12 @@ impl LeaseRenewer {
             _ = maps.wait_for(|map| !map.cluster_id.is_empty()) => {}
         }
         let mut rule_changes = self.cluster.subscribe_rules();
+        let mut file_changes = self.file_groups.clone();
         let mut failures = 0;
         let mut held = Arc::<RuleBuckets>::default();
         let is_graceful = loop {
             rule_changes.borrow_and_update();
+            file_changes.borrow_and_update();
             let result = tokio::select! {
                 stop_signal = &mut stop_receiver => break stop_signal.is_ok(),
                 result = self.request_leases(&held, false) => result,
@@ -172,8 +185,11 @@ impl LeaseRenewer {
             let next_renewal = async {
                 sleep(MIN_RENEW_INTERVAL).await;
                 // Renew early if rulers join or leave, because buckets may have been reassigned to this
-                // process.
-                let _ = timeout(delay.saturating_sub(MIN_RENEW_INTERVAL), rule_changes.changed()).await;
+                // process, and if a new file group needs a lease.
+                tokio::select! {
+                    _ = timeout(delay.saturating_sub(MIN_RENEW_INTERVAL), rule_changes.changed()) => {}
+                    Ok(()) = file_changes.changed() => {}
+                }
             };
             tokio::select! {
                 stop_signal = &mut stop_receiver => break stop_signal.is_ok(),
@@ -195,6 +211,7 @@ impl LeaseRenewer {
         leaving: bool,
     ) -> Result<(Instant, pb::LeaseRulesResponse), Error> {
         let map = self.cluster.map();
+        let file_groups = self.file_groups.borrow().clone();
         let request = pb::LeaseRulesRequest {
             cluster_id: map.cluster_id.clone(),
             map_version: map.version,
@@ -203,6 +220,7 @@ impl LeaseRenewer {
             held: held.to_proto(),
             leaving,
             unusable_receivers: self.unusable_receivers.load(Ordering::Relaxed),
+            file_groups: Some(pb::FileGroups { ids: file_groups.clone() }),
         };
         let rpc = |member: Arc<dyn Metadata>| {
             let request = request.clone();
@@ -211,6 +229,14 @@ impl LeaseRenewer {
                 Ok((sent_at, member.lease_rules(request).await?))
             }
         };
-        self.members.call(REQUEST_TIMEOUT, rpc).await
+        let (sent_at, mut response): (Instant, pb::LeaseRulesResponse) =
+            self.members.call(REQUEST_TIMEOUT, rpc).await?;
+
+        if !response.has_file_groups {
+            let granted: BTreeSet<u32> = response.buckets.iter().map(|lease| lease.bucket).collect();
+            let ids = file_groups.into_iter().filter(|id| granted.contains(&(id % RULE_BUCKETS)));
+            response.buckets.extend(ids.map(|bucket| pb::RuleBucket { bucket, epoch: 0 }));
+        }
+        Ok((sent_at, response))
     }
 }
