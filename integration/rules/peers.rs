@@ -40,7 +40,7 @@ async fn every_group_runs_once_and_every_proxy_lists_it() -> Result<()> {
     let topology = ClusterTopology {
         metadata: 1,
         data_nodes: 1,
-        proxies: 3,
+        proxies: 4,
         shards: 1,
         replicas: 1,
         min_insync: 1,
@@ -48,8 +48,10 @@ async fn every_group_runs_once_and_every_proxy_lists_it() -> Result<()> {
         ..ClusterTopology::default()
     };
     let mut cluster = LocalCluster::start(BINARY, &topology).await?;
-    cluster.process("proxy-1")?.terminate(TIMEOUT).await?;
-    cluster.restart_with("proxy-1", &[], &[&rule_files]).await?;
+    for (name, flag) in [("proxy-1", rule_files.as_str()), ("proxy-4", "--rules-enabled=false")] {
+        cluster.process(name)?.terminate(TIMEOUT).await?;
+        cluster.restart_with(name, &[], &[flag]).await?;
+    }
     let proxies = cluster.members().filter(|member| member.role == "proxy");
     let proxies = Vec::from_iter(proxies.map(|member| TestClient::new(&member.http)));
 
@@ -67,7 +69,7 @@ async fn every_group_runs_once_and_every_proxy_lists_it() -> Result<()> {
             check_listings(proxy).await?;
         }
         ensure!(counts.iter().sum::<usize>() == FILE_GROUPS + STORED_GROUPS, "{counts:?}");
-        ensure!(counts[1] > 0 && counts[2] > 0, "{counts:?}");
+        ensure!(counts[1] > 0 && counts[2] > 0 && counts[3] == 0, "{counts:?}");
         Ok(())
     })
     .await?;

@@ -18,6 +18,9 @@ pub struct ConfigError(pub String);
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub struct Config {
+    /// Evaluate rules, inspect tenants and send notifications. Set it to false on a proxy that only serves queries. Such a
+    /// proxy still lists the rules and alerts of the other proxies.
+    pub enabled: bool,
     /// Evaluation interval of rule groups that do not set their own.
     pub evaluation_interval: HumanDuration,
     /// How far in the past rules are evaluated, for rule groups that do not set their own query offset. If
@@ -100,6 +103,7 @@ pub struct ServiceAnnotations {
 impl Default for Config {
     fn default() -> Self {
         Self {
+            enabled: true,
             evaluation_interval: HumanDuration::from_secs(60),
             query_offset: HumanDuration::ZERO,
             resend_delay: HumanDuration::from_secs(60),
@@ -118,6 +122,12 @@ impl Default for Config {
 }
 
 impl Config {
+    /// Returns whether this process takes part in continuous inspection.
+    #[must_use]
+    pub fn inspects_tenants(&self) -> bool {
+        self.enabled && !self.inspection_interval.is_zero()
+    }
+
     /// Validates the settings.
     ///
     /// # Errors

@@ -76,6 +76,7 @@ pub struct Ruler {
     context: Arc<RulerContext>,
     enricher: Arc<AlertEnricher>,
     notifier: Option<Notifier>,
+    is_enabled: bool,
 }
 
 impl Ruler {
@@ -86,7 +87,8 @@ impl Ruler {
     pub fn new(config: &Config, deps: RulerDeps) -> Result<Self, ConfigError> {
         config.check()?;
         let enricher = Arc::new(AlertEnricher::new(config, Arc::clone(&deps.correlation)));
-        Ok(Self { context: Arc::new(RulerContext::new(config, deps)), enricher, notifier: None })
+        let context = Arc::new(RulerContext::new(config, deps));
+        Ok(Self { context, enricher, notifier: None, is_enabled: config.enabled })
     }
 
     /// Returns the lookups for the notifier, which share the ruler's caches. Links start with `external_url`.
@@ -134,7 +136,7 @@ impl Ruler {
     ///
     /// `store` must be the value passed as [`RulerDeps::groups`]. Unless the notifier has tenants, no leases are
     /// requested until a group exists. If `has_alertmanagers` is also false at that point, the ruler logs that
-    /// alerts are not sent.
+    /// alerts are not sent. Without [`Config::enabled`], no leases are requested at all.
     pub async fn run_in_cluster(
         &self,
         store: &ClusterGroupStore,
@@ -145,7 +147,14 @@ impl Ruler {
         // The sender and the notifier stop last, so that they drain the alerts of the final evaluations.
         let stop_sending = Shutdown::new();
 
+        let wait_if_disabled = || async {
+            if !self.is_enabled {
+                shutdown.cancelled().await;
+            }
+        };
+
         let evaluate = async {
+            wait_if_disabled().await;
             store.wait_for_first_group(shutdown).await;
             if !has_alertmanagers && !notifier.is_some_and(Notifier::has_tenants) && !shutdown.is_triggered()
             {
@@ -168,6 +177,7 @@ impl Ruler {
         let notify = async {
             if let Some(notifier) = notifier {
                 let acquire_leases = async {
+                    wait_if_disabled().await;
                     tokio::select! {
                         () = notifier.wait_for_tenant() => {}
                         () = shutdown.cancelled() => {}
@@ -182,6 +192,7 @@ impl Ruler {
         };
 
         let expire_tables = async {
+            wait_if_disabled().await;
             store.wait_for_objects(shutdown).await;
             tokio::select! {
                 () = scheduled::expire_orphaned_tables(&self.context) => {}

@@ -38,7 +38,7 @@ pub(crate) fn start(
 
     let digests = process.setting_digests.clone();
     digests.add_settings(role, &process.settings);
-    let skips_inspection = process.settings.rules.inspection_interval.is_zero();
+    let skips_inspection = !process.settings.rules.inspects_tenants();
 
     let exposure = ExposureMonitor::new(process);
     let client_auth = process.client_auth.clone();

@@ -129,11 +129,11 @@ fn start_inspection(
     notifier: &Notifier,
     address: &NodeAddress,
 ) {
-    let interval = Duration::from_millis(process.settings.rules.inspection_interval.as_millis());
-    if interval.is_zero() {
+    if !process.settings.rules.inspects_tenants() {
         return;
     }
 
+    let interval = Duration::from_millis(process.settings.rules.inspection_interval.as_millis());
     let quota = snapshot_quota(&process.settings);
     let inspector = Inspector::new(
         Arc::clone(proxy.engine()),

@@ -210,6 +210,7 @@ proxy:
   sql_max_rows: 7000
   sql_max_spill_bytes: 2GiB
 rules:
+  enabled: false
   evaluation_interval: 30s
   query_offset: 5s
   resend_delay: 2m

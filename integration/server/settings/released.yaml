@@ -168,6 +168,7 @@ proxy:
   sql_max_rows: 7000
   sql_max_spill_bytes: 2GiB
 rules:
+  enabled: false
   parquet_location: /srv/exports
   max_table_bytes: 3GiB
   evaluation_interval: 30s
