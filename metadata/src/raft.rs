@@ -13,9 +13,11 @@ mod state_machine;
 use std::collections::BTreeMap;
 use std::io::Cursor;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use openraft::error::{ClientWriteError, ForwardToLeader, RaftError};
+use openraft::raft::AppendEntriesResponse;
 use openraft::{BasicNode, RaftMetrics, ServerState, SnapshotPolicy};
 use parking_lot::Mutex;
 use serde::Serialize;
@@ -83,7 +85,7 @@ pub(crate) struct LeaderStatus {
     pub(crate) address: Option<String>,
     /// Whether this member is the leader and a majority has acknowledged it recently.
     pub(crate) is_leader: bool,
-    /// Whether this member is the leader or follows a known leader.
+    /// Whether this member is the leader, or follows a known leader and has been reached by one since it started.
     pub(crate) has_leader: bool,
     pub(crate) applied: u64,
 }
@@ -95,6 +97,9 @@ pub(crate) struct RaftGroup {
     /// The time without a heartbeat after which the first follower may start an election.
     contact_timeout_ms: u64,
     last_contact: network::LastContact,
+    /// Whether this member has accepted a leader's log since it started. Until then, Raft reports the leader of the
+    /// stored vote, which may be gone or unable to reach this member.
+    was_reached_by_leader: AtomicBool,
     /// The metrics, which the Raft task publishes at each of its ticks, and when they were last seen to change.
     progress: Mutex<(watch::Receiver<RaftMetrics<u64, BasicNode>>, Instant)>,
 }
@@ -132,7 +137,15 @@ impl RaftGroup {
             .await
             .map_err(Error::internal)?;
         let progress = Mutex::new((raft.metrics(), Instant::now()));
-        Ok(Self { raft, identity, contact_timeout_ms: timing.election_ms * 3, last_contact, progress })
+        let was_reached_by_leader = AtomicBool::new(false);
+        Ok(Self {
+            raft,
+            identity,
+            contact_timeout_ms: timing.election_ms * 3,
+            last_contact,
+            was_reached_by_leader,
+            progress,
+        })
     }
 
     /// Returns this member's ID and cluster.
@@ -175,12 +188,13 @@ impl RaftGroup {
         let is_leader = in_leader_state && (is_sole_voter || has_recent_quorum);
         // A removed member still reports its last leader, but receives no more updates.
         let is_member = membership.get_node(&self.identity.member).is_some();
+        let is_follower = is_member && !in_leader_state && leader != 0;
         LeaderStatus {
             term: metrics.current_term,
             leader,
             address: membership.get_node(&leader).map(|node| node.addr.clone()),
             is_leader,
-            has_leader: is_leader || (is_member && !in_leader_state && leader != 0),
+            has_leader: is_leader || (is_follower && self.was_reached_by_leader.load(Ordering::Relaxed)),
             applied: metrics.last_applied.map_or(0, |log| log.index),
         }
     }
@@ -244,7 +258,13 @@ impl RaftGroup {
     /// Handles a Raft message from another member and returns the result as JSON.
     pub(crate) async fn receive(&self, kind: Kind, body: &[u8]) -> Result<Vec<u8>, Error> {
         match kind {
-            Kind::Append => encode(&self.raft.append_entries(decode(body)?).await),
+            Kind::Append => {
+                let response = self.raft.append_entries(decode(body)?).await;
+                if matches!(response, Ok(AppendEntriesResponse::Success)) {
+                    self.was_reached_by_leader.store(true, Ordering::Relaxed);
+                }
+                encode(&response)
+            }
             Kind::Vote => encode(&self.raft.vote(decode(body)?).await),
             Kind::Snapshot => encode(&self.raft.install_snapshot(decode(body)?).await),
             Kind::Identify | Kind::Who => {

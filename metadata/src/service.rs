@@ -172,7 +172,7 @@ pub async fn start(
 }
 
 impl MetadataMember {
-    /// Checks that the member belongs to a cluster that has a leader.
+    /// Checks that the member belongs to a cluster, and that it is the leader or a leader has reached it.
     ///
     /// # Errors
     /// A user-facing reason why the member is not ready.

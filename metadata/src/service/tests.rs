@@ -418,9 +418,21 @@ async fn state_survives_restart_of_all_members() {
         fixture.stop(member);
     }
     assert_eq!(cluster.map().shards, before.shards, "the last map stays in use");
-    for member in MEMBERS {
-        fixture.start(member).await;
+
+    // The stored votes name a leader, but it cannot reach anyone.
+    fixture.network.partitioned.lock().extend(MEMBERS.map(str::to_owned));
+    for name in MEMBERS {
+        fixture.start(name).await;
+        let member = fixture.network.members.lock()[name].clone();
+        let deadline = Instant::now() + TIMEOUT;
+        while member.group().unwrap().leader_status().term == 0 {
+            assert!(Instant::now() < deadline, "{name} has not loaded its vote");
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+        assert!(member.readiness().is_err(), "{name} is ready without a leader");
     }
+    fixture.network.partitioned.lock().clear();
+
     let fresh = fixture.client();
     let after = fresh.wait_ready(TIMEOUT).await.unwrap();
     assert_eq!((&after.shards, &after.cluster_id), (&before.shards, &before.cluster_id));
