@@ -106,29 +106,10 @@ async fn gone_command_replaces_lost_node_and_drain_checks_free_space() -> Result
         mark_gone(live_node.clone()).await.err().context("a live node was marked as gone")?.to_string();
     ensure!(error.contains("is alive") && error.contains("drain"), "{error}");
 
-    // Replace a node's disk with an empty one that has little free space.
     cluster.kill("querier-4").await?;
-    let disk = SmallDisk::mount(64).await?;
-    disk.fill_except(8_000)?;
-    disk.respawn_member(&mut cluster, "querier-4")?;
     eventually(TIMEOUT, async || {
-        let view = cluster_status(&metadata).await?;
-        let nodes = view["nodes"].as_array().context("nodes")?;
-        ensure!(nodes.len() == 5, "the new node has not registered yet");
-        let new_node = nodes
-            .iter()
-            .find(|node| node["disk_total_bytes"] == 64 << 20)
-            .context("no node reports the small disk")?;
-        ensure!(
-            new_node["disk_room_bytes"].as_u64().is_some_and(|available| available < 4 << 20),
-            "{new_node}"
-        );
-        ensure!(
-            status_messages(&view).contains(&format!("`tricord cluster gone {lost_node}`")),
-            "{}",
-            status_messages(&view)
-        );
-        ensure!(status_messages(&view).contains("is nearly full"), "{}", status_messages(&view));
+        let messages = status_messages(&cluster_status(&metadata).await?);
+        ensure!(messages.contains(&format!("`tricord cluster gone {lost_node}`")), "{messages}");
         Ok(())
     })
     .await?;
@@ -137,6 +118,27 @@ async fn gone_command_replaces_lost_node_and_drain_checks_free_space() -> Result
     eventually(TIMEOUT, || check_healthy(&metadata))
         .await
         .context("the lost replicas must be replaced immediately")?;
+
+    // Replace the node's disk with an empty one that has little free space.
+    let disk = SmallDisk::mount(64).await?;
+    disk.fill_except(8_000)?;
+    disk.respawn_member(&mut cluster, "querier-4")?;
+    eventually(TIMEOUT, async || {
+        let view = cluster_status(&metadata).await?;
+        let nodes = view["nodes"].as_array().context("nodes")?;
+        ensure!(nodes.len() == 4, "the new node has not taken the place of the lost one yet");
+        let new_node = nodes
+            .iter()
+            .find(|node| node["disk_total_bytes"] == 64 << 20)
+            .context("no node reports the small disk")?;
+        ensure!(
+            new_node["disk_room_bytes"].as_u64().is_some_and(|available| available < 4 << 20),
+            "{new_node}"
+        );
+        ensure!(status_messages(&view).contains("is nearly full"), "{}", status_messages(&view));
+        Ok(())
+    })
+    .await?;
 
     // Only the node with the small disk could receive the replicas of a drained node.
     let drain = ["cluster", "drain", &live_node, "--no-wait", "--metadata", &metadata];

@@ -7,7 +7,7 @@ use tricord_testkit::{ClusterTopology, LocalCluster, TestClient, eventually};
 
 use super::oracle::{OracleWriter, check_readable, write_probe};
 use super::small_disk::SmallDisk;
-use super::{BINARY, TIMEOUT, check_healthy, ingester_and_proxy};
+use super::{BINARY, TIMEOUT, check_healthy, cluster_status, ingester_and_proxy};
 
 /// No write fails during a rolling restart, because each node hands over its shards before it stops.
 #[tokio::test(flavor = "multi_thread")]
@@ -35,6 +35,31 @@ async fn rolling_restart_rejects_no_writes() -> Result<()> {
     }
     ensure!(ack_log.errors.is_empty(), "writes were rejected: {:?}", ack_log.errors);
     ack_log.check_stored_when_leased(&proxy).await
+}
+
+/// Replaces every disk in turn, and relies only on readiness, as Kubernetes does.
+#[tokio::test(flavor = "multi_thread")]
+async fn node_on_an_empty_disk_is_ready_only_after_the_rebuild() -> Result<()> {
+    let topology = ClusterTopology { metadata: 1, shards: 4, ..ClusterTopology::default() };
+    let mut cluster = LocalCluster::start(BINARY, &topology).await?;
+    let (ingester, proxy) = ingester_and_proxy(&cluster)?;
+    let metadata = cluster.metadata_addresses();
+    eventually(TIMEOUT, || check_healthy(&metadata)).await?;
+    eventually(TIMEOUT, async || ingester.import("survivor 7\n").await).await?;
+
+    for node in ["querier-1", "querier-2", "querier-3"] {
+        cluster.process(node)?.terminate(TIMEOUT).await?;
+        std::fs::remove_dir_all(cluster.data_dir().join(node))?;
+        cluster.restart(node).await?;
+
+        let status = cluster_status(&metadata).await?;
+        let shards = status["shards"].as_array().context("no shards")?;
+        let is_rebuilt = shards.iter().all(|shard| shard["in_sync"].as_array().map(Vec::len) == Some(3));
+        ensure!(is_rebuilt, "{node} is ready before the rebuild has finished: {status}");
+    }
+
+    ensure!(eventually(TIMEOUT, || proxy.value("survivor", None)).await? == 7.0);
+    Ok(())
 }
 
 /// A node that was paused for longer than its leases does not serve stale data.

@@ -56,7 +56,7 @@ pub(crate) struct LeaderController {
     last_tick: Instant,
     last_heartbeats: BTreeMap<NodeId, LastHeartbeat>,
     dead_since: BTreeMap<NodeId, Instant>,
-    /// Dead nodes that an operator has declared permanently lost.
+    /// Dead nodes that an operator has declared permanently lost, or whose address a live node has taken.
     declared_gone: BTreeSet<NodeId>,
     data_nodes: BTreeSet<NodeId>,
     /// When a new data node last registered.
@@ -226,6 +226,7 @@ impl LeaderController {
             return vec![self.with_placement(state, MetadataCommand::Demote(demotions), now)];
         }
 
+        self.declare_replaced_nodes_gone(state);
         let removable = self.removable_nodes(state, now);
         if !removable.is_empty() {
             return vec![MetadataCommand::RemoveNodes(removable)];
@@ -327,14 +328,28 @@ impl LeaderController {
         self.dead_nodes(now).filter(|(_, remaining)| remaining.is_zero()).map(|(id, _)| id).collect()
     }
 
+    /// Starts to rebuild the replicas of each dead node whose address a live node has taken, as a pod on a new
+    /// volume does. If the address was only reused and the node returns, it has lost nothing: a node drops a
+    /// replica only while the shard is fully replicated without it.
+    fn declare_replaced_nodes_gone(&mut self, state: &ClusterState) {
+        let is_replaced = |id: &&NodeId| state.nodes_at_address_of(**id).any(|other| other.alive);
+        self.declared_gone.extend(self.dead_since.keys().filter(is_replaced));
+    }
+
     /// Returns the permanently lost nodes that have no replicas. Removing them is safe: they can register
     /// again, with their old identity or a new one.
+    ///
+    /// A replaced node stays until the rebuild has finished, because its successor is not ready while the shard
+    /// map lists it.
     fn removable_nodes(&self, state: &ClusterState, now: Instant) -> Vec<NodeId> {
         let gone = self.gone_nodes(now);
         if gone.is_empty() {
             return Vec::new();
         }
-        gone.difference(&state.occupied_nodes()).copied().collect()
+
+        let is_rebuilding = state.lacks_replicas();
+        let is_awaited = |id: &NodeId| is_rebuilding && state.nodes_at_address_of(*id).next().is_some();
+        gone.difference(&state.occupied_nodes()).copied().filter(|id| !is_awaited(id)).collect()
     }
 
     /// Logs once that the initial placement is waiting for more data nodes.

@@ -17,6 +17,7 @@ mod joiner_copies;
 mod min_map_version;
 mod propose;
 mod read_lease;
+mod rebuild;
 mod receive;
 mod recovery_state;
 mod restore;
@@ -388,7 +389,7 @@ impl ReplicaManager {
             Some(demotion) if map.shards.iter().any(|config| config.joining.contains(&self.node)) => {
                 Err(format!("this data node is demoted: {}", demotion.detail))
             }
-            _ if waiting == 0 => Ok(()),
+            _ if waiting == 0 => rebuild::check_finished(&map, self.node),
             _ => Err(format!("{waiting} shards are not in sync yet")),
         }
     }

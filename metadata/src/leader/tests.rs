@@ -296,3 +296,30 @@ fn drain_progress_starts_when_drain_is_first_seen() {
     fixture.advance(1_000, &[1, 2, 3, 4], 1);
     assert_eq!(fixture.controller.initial_drain_replicas(fourth), None);
 }
+
+#[test]
+fn node_at_the_address_of_a_dead_node_replaces_it_at_once() {
+    let mut fixture = Fixture::new();
+    fixture.advance(2_000, &[1, 2, 3], 1);
+    let (old, new) = (NodeId(3), fixture.join(NodeRole::Querier));
+    for id in [old, new] {
+        fixture.state.nodes.get_mut(&id).unwrap().info.rpc = "querier-2:7301".into();
+    }
+
+    fixture.advance(4_000, &[1, 2, new.0], 1);
+    assert!(fixture.state.shards.iter().all(|config| config.joining == [new]));
+
+    // The old node stays listed during the rebuild, even without replicas and under another leader.
+    for config in &mut fixture.state.shards {
+        config.in_sync.retain(|node| *node != old);
+    }
+    fixture.controller.step_down();
+    fixture.advance(1_000, &[1, 2, new.0], 2);
+    assert!(fixture.state.nodes.contains_key(&old));
+
+    for config in &mut fixture.state.shards {
+        config.in_sync.append(&mut config.joining);
+    }
+    fixture.advance(200, &[1, 2, new.0], 2);
+    assert!(!fixture.state.nodes.contains_key(&old));
+}

@@ -77,6 +77,21 @@ impl ClusterState {
         CommandReply::Done
     }
 
+    /// Returns the other data nodes that have registered with the RPC address of `id`.
+    pub(crate) fn nodes_at_address_of(&self, id: NodeId) -> impl Iterator<Item = &NodeInfo> {
+        let address = self.nodes.get(&id).map(|node| &node.info.rpc).filter(|rpc| !rpc.is_empty());
+        self.data_nodes().filter(move |other| other.id != id && Some(&other.rpc) == address)
+    }
+
+    /// Returns whether a placed shard has fewer live in-sync replicas than the live data nodes could give it.
+    pub(crate) fn lacks_replicas(&self) -> bool {
+        let usable_nodes = self.data_nodes().filter(|node| node.alive && !node.draining).count();
+        let expected = usable_nodes.min(self.replicas as usize);
+
+        let mut placed = self.shards.iter().filter(|config| config.primary.is_some());
+        placed.any(|config| config.in_sync.iter().filter(|id| self.is_alive(**id)).count() < expected)
+    }
+
     pub(super) fn remove_nodes(&mut self, nodes: &[NodeId]) -> CommandReply {
         let occupied = self.occupied_nodes();
         for id in nodes {
