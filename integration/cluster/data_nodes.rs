@@ -113,7 +113,7 @@ async fn gone_command_replaces_lost_node_and_drain_checks_free_space() -> Result
         Ok(())
     })
     .await?;
-    let printed = mark_gone(lost_node.clone()).await?;
+    let printed = mark_gone(cluster.member("querier-4")?.rpc.clone().context("no address")?).await?;
     ensure!(printed.contains("replicas are being recreated on other data nodes"), "{printed}");
     eventually(TIMEOUT, || check_healthy(&metadata))
         .await

@@ -8,6 +8,7 @@ mod gone;
 mod init;
 pub(crate) mod limits;
 mod members;
+mod node_name;
 mod recover;
 mod set;
 mod status;

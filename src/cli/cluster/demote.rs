@@ -1,18 +1,19 @@
 //! `tricord cluster demote`: takes a data node out of service without moving its data.
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result};
 use clap::Args;
 use tricord_cli::table;
 use tricord_metadata_client::ClusterHandle;
 use tricord_routing::{NodeInfo, ShardMap};
 use tricord_wire::proto::metadata::DemoteRequest;
 
+use super::node_name::{PreferredNode, find_node};
 use crate::cli::TimeoutArguments;
 
 /// Takes a data node out of service without moving its data
 #[derive(Debug, Args)]
 pub(crate) struct DemoteArguments {
-    /// Node ID, host or RPC address, as shown by `cluster status`
+    /// Node ID, pod name, host or RPC address, as shown by `cluster status`
     node: String,
     /// Readmit the node, also after an automatic demotion
     #[arg(long)]
@@ -25,7 +26,7 @@ pub(crate) struct DemoteArguments {
 pub(super) async fn run(cluster: &ClusterHandle, arguments: &DemoteArguments) -> Result<()> {
     let timeout = arguments.timeout_arguments.timeout;
     let map = cluster.wait_ready(timeout).await?;
-    let NodeInfo { id, rpc, .. } = find_node(&map, &arguments.node)?;
+    let NodeInfo { id, rpc, .. } = find_node(&map.nodes, &arguments.node, PreferredNode::Live)?;
 
     cluster.demote(DemoteRequest { node: id.0, undo: arguments.undo }, timeout).await?;
     if arguments.undo {
@@ -40,17 +41,4 @@ pub(super) async fn run(cluster: &ClusterHandle, arguments: &DemoteArguments) ->
         .await
         .context("the node is demoted, but some shards still need it")?;
     table::print(&format!("node {id} at {rpc} is out of service; use --undo to readmit it\n"))
-}
-
-fn find_node<'a>(map: &'a ShardMap, name: &str) -> Result<&'a NodeInfo> {
-    let has_name = |node: &&NodeInfo| {
-        let host = node.rpc.rsplit_once(':').map(|(host, _)| host);
-        node.id.to_string() == name || node.rpc == name || host == Some(name)
-    };
-
-    match map.nodes.iter().filter(has_name).collect::<Vec<_>>()[..] {
-        [node] => Ok(node),
-        [] => bail!("no data node has the ID or address {name:?}; see `tricord cluster status`"),
-        _ => bail!("several data nodes have the address {name:?}; use the node ID"),
-    }
 }

@@ -8,6 +8,7 @@ use tricord_cli::table;
 use tricord_metadata_client::ClusterHandle;
 use tricord_wire::proto::metadata::DrainRequest;
 
+use super::node_name::{PreferredNode, resolve_id};
 use crate::cli::TimeoutArguments;
 
 /// Poll interval for the drain's progress.
@@ -16,8 +17,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// Moves all replicas off a data node so that it can be removed
 #[derive(Debug, Args)]
 pub(crate) struct DrainArguments {
-    /// Node ID, as shown by `cluster status`
-    node: u64,
+    /// Node ID, pod name, host or RPC address, as shown by `cluster status`
+    node: String,
     /// Cancel the drain
     #[arg(long)]
     undo: bool,
@@ -36,10 +37,11 @@ pub(crate) struct DrainArguments {
 
 /// Runs the command.
 pub(super) async fn run(cluster: &ClusterHandle, arguments: &DrainArguments) -> Result<()> {
-    let DrainArguments { node, undo, allow_fewer_copies, .. } = *arguments;
-    let request_drain = || {
-        cluster.drain(DrainRequest { node, undo, allow_fewer_copies }, arguments.timeout_arguments.timeout)
-    };
+    let DrainArguments { undo, allow_fewer_copies, .. } = *arguments;
+    let timeout = arguments.timeout_arguments.timeout;
+    let node = resolve_id(cluster, &arguments.node, PreferredNode::Live, timeout).await?.0;
+
+    let request_drain = || cluster.drain(DrainRequest { node, undo, allow_fewer_copies }, timeout);
     if undo {
         request_drain().await?;
         return table::print(&format!("drain canceled; node {node} accepts replicas again\n"));

@@ -8,21 +8,24 @@ use tricord_metadata_client::ClusterHandle;
 use tricord_model::NodeId;
 use tricord_wire::proto::metadata::GoneResponse;
 
+use super::node_name::{PreferredNode, resolve_id};
 use crate::cli::TimeoutArguments;
 
 /// Marks an unreachable data node as permanently lost and immediately re-replicates its shards
 #[derive(Debug, Args)]
 pub(crate) struct GoneArguments {
-    /// Node ID, as shown by `cluster status`
-    node: u64,
+    /// Node ID, pod name, host or RPC address, as shown by `cluster status`
+    node: String,
     #[command(flatten)]
     timeout_arguments: TimeoutArguments,
 }
 
 /// Marks the node as lost in the metadata group and prints the effect on its replicas.
 pub(super) async fn run(cluster: &ClusterHandle, arguments: &GoneArguments) -> Result<()> {
-    let node = NodeId(arguments.node);
-    let response = cluster.mark_gone(node, arguments.timeout_arguments.timeout).await?;
+    let timeout = arguments.timeout_arguments.timeout;
+    let node = resolve_id(cluster, &arguments.node, PreferredNode::Dead, timeout).await?;
+
+    let response = cluster.mark_gone(node, timeout).await?;
     table::print(&describe_outcome(node, &response))
 }
 
