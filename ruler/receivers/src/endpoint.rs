@@ -74,11 +74,20 @@ pub(crate) struct JsonRequest<'a> {
     pub(crate) scrubber: ReplyScrubber,
     /// `None` if the status alone indicates success.
     pub(crate) check_body: Option<BodyCheck>,
+    /// The status with which the service reports its rate limit, if that is not 429.
+    pub(crate) rate_limit_status: Option<StatusCode>,
 }
 
 impl<'a> JsonRequest<'a> {
     pub(crate) fn new(idempotency_key: &'a str, body: &'a Value, scrubber: ReplyScrubber) -> Self {
-        Self { idempotency_key, body, target: RequestTarget::default(), scrubber, check_body: None }
+        Self {
+            idempotency_key,
+            body,
+            target: RequestTarget::default(),
+            scrubber,
+            check_body: None,
+            rate_limit_status: None,
+        }
     }
 }
 
@@ -207,6 +216,7 @@ impl WebhookEndpoint {
         }
         let is_retryable = error.is_retryable
             || status.is_server_error()
+            || request.rate_limit_status == Some(status)
             || matches!(status, StatusCode::REQUEST_TIMEOUT | StatusCode::TOO_MANY_REQUESTS);
         let retry_after = retry_after.max(error.retry_after).filter(|_| is_retryable);
         let retry_after = retry_after.map(|delay| delay.min(MAX_RETRY_AFTER));

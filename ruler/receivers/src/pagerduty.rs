@@ -7,6 +7,7 @@ mod tests;
 use std::slice;
 use std::sync::Arc;
 
+use reqwest::StatusCode;
 use serde_json::{Value, json};
 use tricord_http_client::{InlineOrFile, Secret};
 
@@ -92,7 +93,9 @@ impl PagerDutySender {
         let mut scrubber = ReplyScrubber::new(slice::from_ref(notification));
         scrubber.add(key.trim());
         let event = self.event(notification, key.trim());
-        self.endpoint.post(JsonRequest::new(&notification.key, &event, scrubber)).await
+        let request = JsonRequest::new(&notification.key, &event, scrubber);
+        let rate_limit_status = self.uses_v1.then_some(StatusCode::FORBIDDEN);
+        self.endpoint.post(JsonRequest { rate_limit_status, ..request }).await
     }
 
     fn event(&self, notification: &Notification, routing_key: &str) -> Value {

@@ -80,3 +80,13 @@ async fn service_key_selects_the_events_api_v1() {
     assert_eq!(request.json["contexts"][0]["type"], "link");
     assert_has_context(&request.text);
 }
+
+#[tokio::test]
+async fn status_403_is_a_rate_limit_only_in_the_events_api_v1() {
+    let server = MockServer::fixed(403, "").await;
+    for (key, is_retryable) in [("service_key", true), ("routing_key", false)] {
+        let pagerduty = integration("pagerduty", &format!("url: '{}', {key}: abc", server.url));
+        let error = pagerduty.send(&notification("down")).await.unwrap_err();
+        assert_eq!(error.is_retryable, is_retryable, "{key}");
+    }
+}
