@@ -45,7 +45,7 @@ use tokio::net::TcpListener;
 use tonic::service::Routes;
 use tricord_api::types::whoami::OtlpPorts;
 use tricord_auth::Authenticator;
-use tricord_http_server::{bind, serve_grpc};
+use tricord_http_server::{bind, serve_internal_rpc};
 use tricord_ingester::{Ingester, IngesterListeners, ProtocolListener};
 use tricord_metadata_client::{ClusterHandle, NodeAddress};
 use tricord_proxy::Proxy;
@@ -385,7 +385,8 @@ fn serve_rpc(process: &mut ProcessContext, listener: Option<TcpListener>, routes
     let Some(listener) = listener else { return };
     let shutdown = process.backend_shutdown.clone();
     let peer_auth = process.peer_auth.clone();
-    process.spawn_backend(async move { Ok(serve_grpc(listener, routes, shutdown, peer_auth).await?) });
+    process
+        .spawn_backend(async move { Ok(serve_internal_rpc(listener, routes, shutdown, peer_auth).await?) });
 }
 
 async fn start_querier(

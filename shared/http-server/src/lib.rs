@@ -26,6 +26,6 @@ pub use instrument::instrument_router;
 pub use peers::{fetch_from_peer, is_peer_request, set_peer_cas};
 pub use server::{
     ServerLimits, bind, grpc_only_response, grpc_unimplemented_response, is_grpc, panic_message, serve_grpc,
-    serve_http, serve_with_dynamic_routes, serve_with_limits,
+    serve_http, serve_internal_rpc, serve_with_dynamic_routes, serve_with_limits,
 };
 pub use write_sampler::should_trace_write;

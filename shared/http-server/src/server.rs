@@ -47,6 +47,10 @@ pub struct ServerLimits {
     /// The idle timeout between HTTP/1 requests. It is long enough that the client closes the connection
     /// first, and so never writes to a connection that is being closed.
     pub idle_timeout: Duration,
+    /// The maximum age of an HTTP/2 connection. After a random 50% to 100% of it, a GOAWAY frame makes the client send
+    /// new requests over a new connection, which a load balancer may give to another server. Running streams
+    /// continue without a limit. HTTP/1 has no such frame, so its connections are not affected.
+    pub max_connection_age: Option<Duration>,
     /// The timeout for each part of a request body. It does not apply to gRPC, whose streams may be idle.
     pub body_timeout: Duration,
     /// How long a write may make no progress before the connection is closed.
@@ -66,6 +70,7 @@ impl Default for ServerLimits {
             header_timeout: Duration::from_secs(10),
             // Exceeds the longest idle timeout of load balancers, which is 10 minutes.
             idle_timeout: Duration::from_secs(660),
+            max_connection_age: Some(Duration::from_secs(300)),
             body_timeout: Duration::from_secs(120),
             write_timeout: Duration::from_secs(120),
             drain_timeout: Duration::from_secs(20),
@@ -133,10 +138,33 @@ pub async fn serve_grpc(
     shutdown: Shutdown,
     authenticator: Authenticator,
 ) -> Result<(), Error> {
+    serve_grpc_with_limits(listener, routes, shutdown, ServerLimits::default(), authenticator).await
+}
+
+/// Like [`serve_grpc`], but connections have no maximum age, because each peer connects to a specific process.
+///
+/// # Errors
+/// If the listener fails.
+pub async fn serve_internal_rpc(
+    listener: TcpListener,
+    routes: tonic::service::Routes,
+    shutdown: Shutdown,
+    authenticator: Authenticator,
+) -> Result<(), Error> {
+    let limits = ServerLimits { max_connection_age: None, ..ServerLimits::default() };
+    serve_grpc_with_limits(listener, routes, shutdown, limits, authenticator).await
+}
+
+async fn serve_grpc_with_limits(
+    listener: TcpListener,
+    routes: tonic::service::Routes,
+    shutdown: Shutdown,
+    limits: ServerLimits,
+    authenticator: Authenticator,
+) -> Result<(), Error> {
     let router = routes.into_axum_router().fallback(wrong_protocol::handle_unknown_path);
     // Streams that watch the shard map never end, so a shutdown must not wait for them.
-    let limits =
-        ServerLimits { drain_timeout: Duration::from_secs(5), is_grpc: true, ..ServerLimits::default() };
+    let limits = ServerLimits { drain_timeout: Duration::from_secs(5), is_grpc: true, ..limits };
     serve_with_limits(listener, router, shutdown, limits, authenticator).await
 }
 

@@ -2,7 +2,8 @@
 //!
 //! hyper has one timeout for both. Clients keep idle connections open for minutes (Prometheus for 5, the
 //! OpenTelemetry Collector for 1.5, load balancers for up to 10), and a shorter idle timeout would race with
-//! their next request. A request head, in contrast, should arrive without delay. HTTP/2 uses pings instead.
+//! their next request. A request head, in contrast, should arrive without delay. HTTP/2 uses pings instead,
+//! and has a maximum connection age.
 
 use std::convert::Infallible;
 use std::io;
@@ -18,6 +19,7 @@ use hyper::service::{Service as HttpService, service_fn};
 use parking_lot::Mutex;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
+use tricord_runtime::Backoff;
 
 use super::service::ConnectionService;
 use super::tls_accept::TLS_HANDSHAKE_BYTE;
@@ -41,7 +43,8 @@ enum ConnectionPhase {
 /// The timeout that expired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum TimeoutKind {
-    /// The connection has been idle for too long, or its slot may be needed. It can be closed gracefully.
+    /// The connection has been idle for too long, has reached its maximum age, or its slot may be needed. It can be
+    /// closed gracefully.
     Idle,
     /// A request head is incomplete.
     Head,
@@ -153,8 +156,17 @@ impl IdleTracker {
         limits: &ServerLimits,
         is_full: impl Fn() -> bool,
     ) -> TimeoutKind {
+        // The jitter keeps clients that connected together from reconnecting together.
+        let max_age = limits.max_connection_age.map(|age| Backoff::with_jitter(age, age).next_delay());
+        let opened = Instant::now();
+
         loop {
             tokio::time::sleep(limits.header_timeout.min(limits.idle_timeout)).await;
+
+            let is_too_old = max_age.is_some_and(|age| opened.elapsed() >= age);
+            if is_too_old && self.0.lock().phase == ConnectionPhase::Http2 {
+                return TimeoutKind::Idle;
+            }
             if let Some(kind) = self.expired_timeout(Instant::now(), limits, is_full()) {
                 return kind;
             }

@@ -156,14 +156,63 @@ async fn tls_client_on_plaintext_port_gets_http_400() {
     assert!(response.starts_with(b"HTTP/1.1 400"), "{:?}", String::from_utf8_lossy(&response));
 }
 
+/// Encodes an HTTP/2 frame.
+fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
+    let length = (payload.len() as u32).to_be_bytes();
+    [&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
+}
+
+/// Reads HTTP/2 frames until one has the type `kind`, and returns its payload.
+async fn read_frame(stream: &mut TcpStream, kind: u8) -> Vec<u8> {
+    loop {
+        let mut head = [0; 9];
+        stream.read_exact(&mut head).await.unwrap();
+        let mut payload = vec![0; u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize];
+        stream.read_exact(&mut payload).await.unwrap();
+        if head[3] == kind {
+            return payload;
+        }
+    }
+}
+
+#[tokio::test]
+async fn old_http2_connection_gets_goaway_and_finishes_its_streams() {
+    let limits = ServerLimits {
+        header_timeout: Duration::from_millis(50),
+        max_connection_age: Some(Duration::from_millis(200)),
+        ..ServerLimits::default()
+    };
+    let router = Router::new().route("/", get(async || "fine").post(async |body: String| body));
+    let (address, ..) = serve(router, limits).await;
+    let mut http1 = TcpStream::connect(address).await.unwrap();
+    send_keep_alive_request(&mut http1).await;
+
+    // The second connection outlasts the maximum age of the HTTP/1 connection.
+    for _ in 0..2 {
+        let (data, headers, settings, ping, goaway) = (0, 1, 4, 6, 7);
+        let mut stream = TcpStream::connect(address).await.unwrap();
+        // The headers of `POST http://x/`, without the END_STREAM flag.
+        let request = frame(headers, 0x4, 1, b"\x83\x86\x84\x41\x01x");
+        let preface = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n".to_vec();
+        stream.write_all(&[preface, frame(settings, 0, 0, &[]), request].concat()).await.unwrap();
+
+        // The first GOAWAY still allows requests in transit. The second follows a round trip, and names the last stream.
+        assert_eq!(read_frame(&mut stream, goaway).await, [0x7f, 0xff, 0xff, 0xff, 0, 0, 0, 0]);
+        let payload = read_frame(&mut stream, ping).await;
+        stream.write_all(&frame(ping, 0x1, 0, &payload)).await.unwrap();
+        assert_eq!(read_frame(&mut stream, goaway).await, [0, 0, 0, 1, 0, 0, 0, 0]);
+
+        stream.write_all(&frame(data, 0x1, 1, b"late")).await.unwrap();
+        assert_eq!(read_frame(&mut stream, data).await, b"late");
+    }
+
+    assert!(send_keep_alive_request(&mut http1).await.starts_with("HTTP/1.1 200"));
+}
+
 #[tokio::test]
 async fn many_stream_resets_do_not_close_connection() {
     let router = Router::new().route("/", get(async || "fine"));
     let (address, ..) = serve(router, ServerLimits::default()).await;
-    let frame = |kind: u8, flags: u8, stream: u32, payload: &[u8]| {
-        let length = (payload.len() as u32).to_be_bytes();
-        [&length[1..], &[kind, flags], &stream.to_be_bytes(), payload].concat()
-    };
     let (headers, reset, settings) = (1, 3, 4);
     // The headers of `GET http://x/`, with the END_STREAM flag.
     let get = |stream| frame(headers, 0x5, stream, b"\x82\x86\x84\x41\x01x");
