@@ -36,6 +36,7 @@ mod targets;
 mod trace_sampling;
 mod watched_file;
 
+use std::net::Ipv6Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -161,7 +162,7 @@ impl BoundListeners {
             }
             "" if listen.ip().is_unspecified() => format!("127.0.0.1:{}", listen.port()),
             "" => listen.to_string(),
-            advertised => advertised.to_owned(),
+            advertised => bracket_ipv6_host(advertised),
         };
 
         let host = rpc.rsplit_once(':').map_or(rpc.as_str(), |(host, _)| host);
@@ -172,6 +173,14 @@ impl BoundListeners {
             version: env!("CARGO_PKG_VERSION").to_owned(),
             rpc,
         })
+    }
+}
+
+/// Puts a bare IPv6 host in brackets. A manifest that advertises `$(POD_IP):7301` cannot know the address family.
+fn bracket_ipv6_host(address: &str) -> String {
+    match address.rsplit_once(':') {
+        Some((host, port)) if host.parse::<Ipv6Addr>().is_ok() => format!("[{host}]:{port}"),
+        _ => address.to_owned(),
     }
 }
 
@@ -511,4 +520,17 @@ fn otlp_ports(listeners: &IngesterListeners) -> Result<OtlpPorts> {
         grpc_port: listeners.otlp_grpc.local_addr()?.port(),
         http_port: listeners.otlp_http.local_addr()?.port(),
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::bracket_ipv6_host;
+
+    #[test]
+    fn advertised_ipv6_host_gets_brackets() {
+        assert_eq!(bracket_ipv6_host("fd00::1:7301"), "[fd00::1]:7301");
+        for address in ["[fd00::1]:7301", "10.0.0.1:7301", "querier-0.querier:7301"] {
+            assert_eq!(bracket_ipv6_host(address), address);
+        }
+    }
 }

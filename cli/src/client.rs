@@ -379,8 +379,8 @@ pub(crate) fn strip_credentials(url: &str) -> String {
 /// address.
 pub fn connect_address(listen: &str) -> String {
     match listen.rsplit_once(':') {
-        Some(("0.0.0.0", port)) => format!("127.0.0.1:{port}"),
-        Some(("[::]", port)) => format!("[::1]:{port}"),
+        // `[::]` accepts IPv4 too, and many containers have no `::1`.
+        Some(("0.0.0.0" | "[::]", port)) => format!("127.0.0.1:{port}"),
         _ => listen.to_owned(),
     }
 }

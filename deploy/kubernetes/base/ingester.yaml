@@ -65,8 +65,8 @@ spec:
           args:
             - ingester
             - --advertise=$(POD_IP):7301
-            - --otlp-grpc-listen=0.0.0.0:4317
-            - --otlp-http-listen=0.0.0.0:4318
+            - --otlp-grpc-listen=[::]:4317
+            - --otlp-http-listen=[::]:4318
           envFrom:
             - configMapRef:
                 name: tricord-cluster

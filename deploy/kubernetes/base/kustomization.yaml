@@ -22,8 +22,8 @@ configMapGenerator:
       - TRICORD_REPLICAS=3
       - TRICORD_MIN_INSYNC=2
       - TRICORD_SHARDS=64
-      - TRICORD_HTTP_LISTEN=0.0.0.0:7300
-      - TRICORD_RPC_LISTEN=0.0.0.0:7301
+      - TRICORD_HTTP_LISTEN=[::]:7300
+      - TRICORD_RPC_LISTEN=[::]:7301
       - TRICORD_DATA_DIR=/var/lib/tricord
       - TRICORD_LOG_FORMAT=json
 images:

@@ -9,6 +9,7 @@ mod tls_accept;
 mod wrong_protocol;
 
 use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::os::fd::AsFd;
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
@@ -98,7 +99,17 @@ pub async fn bind(address: &str, flag: &'static str) -> Result<TcpListener, Erro
         reason: error.to_string(),
     })?;
     let resolved = resolved.collect::<Vec<_>>();
-    TcpListener::bind(resolved.as_slice()).await.map_err(to_bind_error)
+
+    let result = match (TcpListener::bind(resolved.as_slice()).await, resolved.as_slice()) {
+        // `[::]` means all addresses of both families, so it must also work on a kernel without IPv6.
+        (Err(error), [SocketAddr::V6(wildcard)])
+            if wildcard.ip().is_unspecified() && error.kind() != io::ErrorKind::AddrInUse =>
+        {
+            TcpListener::bind((Ipv4Addr::UNSPECIFIED, wildcard.port())).await
+        }
+        (result, _) => result,
+    };
+    result.map_err(to_bind_error)
 }
 
 /// Serves a router with the default limits until shutdown, then drains.

@@ -28,7 +28,7 @@ helm.sh/chart: {{ printf "%s-%s" .Chart.Name .Chart.Version | replace "+" "_" }}
 {{- $members = append $members (printf "%s-metadata-%d.%s-metadata:7301" $name $i $name) -}}
 {{- end -}}
 {{- $all := dict "TRICORD_METADATA" (join "," $members) "TRICORD_CREATE_CLUSTER" "true"
-  "TRICORD_HTTP_LISTEN" "0.0.0.0:7300" "TRICORD_RPC_LISTEN" "0.0.0.0:7301"
+  "TRICORD_HTTP_LISTEN" "[::]:7300" "TRICORD_RPC_LISTEN" "[::]:7301"
   "TRICORD_DATA_DIR" "/var/lib/tricord" "TRICORD_LOG_FORMAT" "json" -}}
 {{- if (.Values.prometheusOperator).enabled -}}
 {{- $_ := set $all "TRICORD_OPERATOR_ENABLED" "true" -}}

@@ -107,8 +107,8 @@ spec:
             - {{ $role }}
             - --advertise={{ $host }}:7301
             {{- if eq $role "ingester" }}
-            - --otlp-grpc-listen=0.0.0.0:4317
-            - --otlp-http-listen=0.0.0.0:4318
+            - --otlp-grpc-listen=[::]:4317
+            - --otlp-http-listen=[::]:4318
             {{- end }}
           envFrom:
             - configMapRef:

@@ -12,10 +12,10 @@ labels:
 configMapGenerator:
   - name: tricord-cluster
     literals:
-      - TRICORD_HTTP_LISTEN=0.0.0.0:7300
-      - TRICORD_OTLP_GRPC_LISTEN=0.0.0.0:4317
-      - TRICORD_OTLP_HTTP_LISTEN=0.0.0.0:4318
-      - TRICORD_RPC_LISTEN=0.0.0.0:7301
+      - TRICORD_HTTP_LISTEN=[::]:7300
+      - TRICORD_OTLP_GRPC_LISTEN=[::]:4317
+      - TRICORD_OTLP_HTTP_LISTEN=[::]:4318
+      - TRICORD_RPC_LISTEN=[::]:7301
       - TRICORD_ADVERTISE=tricord:7301
       - TRICORD_DATA_DIR=/var/lib/tricord
       - TRICORD_LOG_FORMAT=json
