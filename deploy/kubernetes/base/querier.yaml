@@ -85,23 +85,27 @@ spec:
               containerPort: 7300
             - name: rpc
               containerPort: 7301
+          terminationMessagePolicy: FallbackToLogsOnError
           startupProbe:
             httpGet:
               path: /health/live
               port: http
             periodSeconds: 2
+            timeoutSeconds: 5
             failureThreshold: 300
           livenessProbe:
             httpGet:
               path: /health/live
               port: http
             periodSeconds: 10
+            timeoutSeconds: 5
             failureThreshold: 6
           readinessProbe:
             httpGet:
               path: /health/ready
               port: http
             periodSeconds: 5
+            timeoutSeconds: 5
           lifecycle:
             preStop:
               # Allows time for the pod to be removed from Service endpoints before it stops accepting requests.

@@ -148,6 +148,7 @@ spec:
             - name: {{ $port }}
               containerPort: {{ $number }}
             {{- end }}
+          terminationMessagePolicy: FallbackToLogsOnError
           {{- range $probe, $rest := dict "startup" (dict "path" "live" "periodSeconds" 2 "failureThreshold" 300)
             "liveness" (dict "path" "live" "periodSeconds" 10 "failureThreshold" 6)
             "readiness" (dict "path" "ready" "periodSeconds" 5) }}
@@ -158,6 +159,7 @@ spec:
               {{- if ne $.Values.scheme "HTTP" }}
               scheme: {{ $.Values.scheme }}
               {{- end }}
+            timeoutSeconds: 5
             {{- omit $rest "path" | toYaml | nindent 12 }}
           {{- end }}
           lifecycle:
