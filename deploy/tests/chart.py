@@ -26,6 +26,7 @@ def main():
     check_component("prometheusOperator", ["scraping", "prometheus-operator"])
     check_cluster_monitoring()
     check_rpc_secret()
+    check_anti_affinity()
     check_reused_values()
     check_settings()
     check_network_policies()
@@ -94,6 +95,23 @@ def check_rpc_secret():
     result = subprocess.run([*secured, "--is-upgrade"], capture_output=True, text=True)
     if result.returncode == 0 or "TRICORD_RPC_SECRET_OPTIONAL" not in result.stderr:
         sys.exit(f"an upgrade requires the new RPC secret at once: {result.stderr}")
+
+
+def check_anti_affinity():
+    """Replicas stay on separate machines, also beside the user's own rules, unless the user opts out."""
+    own_rule = '{"requiredDuringSchedulingIgnoredDuringExecution":[{"topologyKey":"rack"}]}'
+    small = objects("kubectl", "kustomize", DEPLOY / "kubernetes" / "overlays" / "small")
+    for lines, expected in [
+        (objects(*TEMPLATE), [["kubernetes.io/hostname"]] * 2),
+        (objects(*TEMPLATE, f"--set-json=affinity.podAntiAffinity={own_rule}"), [["rack", "kubernetes.io/hostname"]] * 2),
+        (objects(*TEMPLATE, "--set=sharedMachines=true"), [[], []]),
+        (small, [[], []]),
+    ]:
+        pods = [item["spec"]["template"]["spec"] for item in yaml.safe_load_all("\n".join(lines)) if item["kind"] == "StatefulSet"]
+        rules = [pod.get("affinity", {}).get("podAntiAffinity", {}) for pod in pods]
+        keys = [[term["topologyKey"] for term in rule.get("requiredDuringSchedulingIgnoredDuringExecution", [])] for rule in rules]
+        if keys != expected:
+            sys.exit(f"the StatefulSets have the anti-affinity {keys} instead of {expected}")
 
 
 def check_reused_values():

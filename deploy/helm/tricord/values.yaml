@@ -20,6 +20,9 @@ settings:
 # which needs access to the cluster: set this if you deploy the output of `helm template`, as Argo CD does.
 rpcSecretName: ""
 
+# Lets data nodes share a machine, and metadata members too. Use it only for trials: losing that machine can lose data.
+sharedMachines: false
+
 # The values from here through `scheme` apply to the pods of all roles. To override one for a role, set it under that role.
 serviceAccount:
   create: false

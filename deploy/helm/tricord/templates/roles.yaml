@@ -13,6 +13,12 @@
 {{- $labels := printf "%s\napp.kubernetes.io/component: %s" (include "tricord.labels" $) $role }}
 {{- $selector := printf "%s\napp.kubernetes.io/component: %s" (include "tricord.selectorLabels" $) $role }}
 {{- $values := mergeOverwrite (deepCopy $.Values) (index $.Values $role) }}
+{{- if and $stores (not $.Values.sharedMachines) }}
+{{- $key := "requiredDuringSchedulingIgnoredDuringExecution" }}
+{{- $term := dict "topologyKey" "kubernetes.io/hostname" "labelSelector" (dict "matchLabels" (fromYaml $selector)) }}
+{{- $terms := append (default list (get (default dict ($values.affinity).podAntiAffinity) $key)) $term }}
+{{- $values = mergeOverwrite $values (dict "affinity" (dict "podAntiAffinity" (dict $key $terms))) }}
+{{- end }}
 {{- with $values }}
 ---
 apiVersion: v1

@@ -1,8 +1,10 @@
-# For a local cluster (kind, minikube): the same roles, with small resource requests and one pod for each stateless role.
+# For a local cluster (kind, minikube): the same roles on one machine, with small resource requests and one pod for each stateless role.
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:
   - ../../base
+components:
+  - ../../components/shared-machines
 patches:
   - target: {kind: Deployment}
     patch: |-
