@@ -52,6 +52,8 @@ def main():
         components = [*(name for name in components if name != "components/scraping"), "components/prometheus-operator"]
         test.apply_apart("zones with all components", resources=["overlays/zones"], components=components)
         test.check_permissions("zones-with-all-components", "tricord-scraping", ("yes", "watch", "podmonitors", "--all-namespaces"))
+        secured = ["components/backup", "components/restore", "components/cert-manager"]
+        test.apply_apart("single with backups", resources=["overlays/single"], components=secured)
         test.apply_apart("single with monitoring", resources=["overlays/single"], components=["components/cluster-monitoring"])
         test.apply_apart("single with scraping", resources=["overlays/single"], components=["components/scraping"])
         test.check_scraping_permissions("single-with-scraping", "tricord-scraping")
@@ -165,7 +167,7 @@ class Test:
 
     def create_pods(self):
         """As the controllers would, from the template of every workload."""
-        found = self.kubectl("get", "statefulsets,deployments,daemonsets", "--all-namespaces", "--output=json", check=True)
+        found = self.kubectl("get", "statefulsets,deployments,daemonsets,jobs", "--all-namespaces", "--output=json", check=True)
         pods = []
         for workload in json.loads(found.stdout)["items"]:
             template, metadata = workload["spec"]["template"], workload["metadata"]

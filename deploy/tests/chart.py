@@ -24,6 +24,9 @@ def main():
     check_component("scraping")
     check_component("notifications")
     check_component("prometheusOperator", ["scraping", "prometheus-operator"])
+    for task in ["backup", "restore"]:
+        check_component(task)
+        check_component(task, [task, "rpc-secret"], f"{task}.enabled=true,rpcSecretName=tricord-rpc")
     check_cluster_monitoring()
     check_rpc_secret()
     check_anti_affinity()
@@ -117,7 +120,7 @@ def check_anti_affinity():
 def check_reused_values():
     """`helm upgrade --reuse-values` renders the chart without the defaults that the installed release did not have."""
     missing = ["--set=prometheusOperator=null", "--set=scraping.enabled=true"]
-    check_equal(objects(*TEMPLATE, missing[1]), objects(*TEMPLATE, *missing, "--set=clusterMonitoring=null"))
+    check_equal(objects(*TEMPLATE, missing[1]), objects(*TEMPLATE, *missing, "--set=clusterMonitoring=null,backup=null,restore=null"))
     enabled = [*TEMPLATE, *missing, "--set=clusterMonitoring.enabled=true"]
     check_equal(objects(*enabled), objects(*enabled, "--set=clusterMonitoring.logs=null,clusterMonitoring.createNamespace=null"))
 
@@ -190,7 +193,8 @@ def comparable(documents):
 def plain(value):
     """Without what may differ; what is empty then says nothing."""
     if isinstance(value, list):
-        return [plain(of) for of in value]
+        # The chart has no single process, whose address a backup would take from TRICORD_ADVERTISE.
+        return [plain(of) for of in value if not (isinstance(of, dict) and of.get("name") == "TRICORD_METADATA")]
     if not isinstance(value, dict):
         return value
     kept = {key: plain(of) for key, of in value.items() if key not in HELMS}

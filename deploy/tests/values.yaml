@@ -16,6 +16,7 @@ scheme: HTTPS
 querier: {nodeSelector: {disk: nvme}, storage: {size: 1Ti, storageClassName: fast}}
 ingester: {replicas: null, service: {type: LoadBalancer, annotations: {example: "true"}}}
 proxy: {extraPorts: [{name: postgres, port: 5432}]}
+backup: {enabled: true, secretName: bucket, every: 6h, keep: 28, extraArgs: [--partial], resources: {limits: {memory: 1Gi}}}
 ingress:
   enabled: true
   className: nginx

@@ -87,6 +87,19 @@ proxy:
     annotations: {}
   extraPorts: []               # such as {name: postgres, port: 5432} for TRICORD_POSTGRES_LISTEN
 
+# Each of these reads a Secret, which you create, with the key LOCATION and the variables for its credentials. Like a role, each
+# accepts `resources` and the values for pods.
+backup:
+  enabled: false
+  secretName: tricord-backup
+  every: 1d
+  keep: 7
+  extraArgs: []
+restore:                       # a Job that restores a backup into the empty cluster
+  enabled: false
+  secretName: tricord-restore
+  extraArgs: []                # such as --keep-deleted-data
+
 ingress:
   enabled: false
   className: ""

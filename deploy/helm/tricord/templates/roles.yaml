@@ -103,12 +103,7 @@ spec:
         {{- end }}
       containers:
         - name: tricord
-          {{- with .image }}
-          image: {{ .repository }}{{ if .digest }}@{{ .digest }}{{ else }}:{{ default $.Chart.AppVersion .tag }}{{ end }}
-          {{- with .pullPolicy }}
-          imagePullPolicy: {{ . }}
-          {{- end }}
-          {{- end }}
+          {{- include "tricord.image" $ | nindent 10 }}
           args:
             - {{ $role }}
             - --advertise={{ $host }}:7301

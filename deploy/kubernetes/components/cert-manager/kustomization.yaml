@@ -42,7 +42,7 @@ patches:
       - op: add
         path: /spec/template/spec/volumes/-
         value: {name: rpc-tls, secret: {secretName: tricord-proxy-tls, defaultMode: 0440}}
-  - target: {kind: StatefulSet, labelSelector: app.kubernetes.io/component=single}
+  - target: {kind: StatefulSet|Deployment, labelSelector: "app.kubernetes.io/component in (single, backup)"}
     patch: |-
       - op: add
         path: /spec/template/spec/volumes/-
@@ -53,6 +53,12 @@ patches:
   - target: {kind: StatefulSet, labelSelector: app.kubernetes.io/component=metadata}
     patch: |-
       - {op: add, path: /spec/template/spec/containers/0/args/-, value: --rpc-tls=/etc/tricord/config/rpc.yaml}
+  - target: {kind: Job, labelSelector: app.kubernetes.io/component=restore}
+    path: commands.yaml
+  - target: {kind: Job, labelSelector: app.kubernetes.io/component=restore}
+    patch: |-
+      - {op: add, path: /spec/template/spec/volumes/-, value: {name: config, configMap: {name: tricord-config}}}
+      - {op: add, path: /spec/template/spec/containers/0/volumeMounts/-, value: {name: config, mountPath: /etc/tricord/config}}
   # Switches the ServiceMonitor to HTTPS. This applies only if the service-monitor component is listed before this component.
   - target: {kind: ServiceMonitor}
     patch: |-

@@ -4,6 +4,6 @@ kind: Component
 namespace: tricord
 patches:
   - target:
-      kind: StatefulSet|Deployment
-      labelSelector: app.kubernetes.io/component in (metadata, querier, ingester, proxy, single)
+      kind: StatefulSet|Deployment|Job
+      labelSelector: app.kubernetes.io/component in (metadata, querier, ingester, proxy, single, backup, restore)
     path: workloads.yaml
