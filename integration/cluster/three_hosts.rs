@@ -17,6 +17,7 @@ use crate::server::manual::code_blocks;
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 const ALERT_COUNT: usize = 12;
+const OPERATOR_ACCESS: &str = "users: {operator: {tenants: ['*'], rights: [read, write, admin]}}\n";
 const HOSTS: [(&str, &str); 3] = [("a", "127.0.0.2"), ("b", "127.0.0.3"), ("c", "127.0.0.4")];
 
 /// Replaces the host names and ports of the manual with those of the test.
@@ -54,8 +55,11 @@ async fn start_host(root: &Path, zone: &str, address: &str, ports: [u16; 4]) -> 
     fs::write(dir.join("web.yaml"), manual_file("web.yaml")?.replace("HASH", PASSWORD_HASH))?;
     fs::write(root.join("rules.yaml"), always_firing_rules(ALERT_COUNT))?;
 
+    fs::write(dir.join("access.yaml"), OPERATOR_ACCESS)?;
+
     let args = [
         "all".to_owned(),
+        format!("--access={}/access.yaml", dir.display()),
         format!("--rule-files={}/rules.yaml", root.display()),
         format!("--config={}/tricord.yaml", dir.display()),
         format!("--data-dir={}/data", dir.display()),
@@ -114,6 +118,19 @@ async fn secure_cluster_serves_clients_while_a_host_hangs() -> Result<()> {
         })
         .await?;
     }
+
+    // A token that only one host accepts is reported.
+    let token =
+        format!("tokens: {{old: {{sha256: [{}], tenants: [default], rights: [read]}}}}", "a".repeat(64));
+    fs::write(root.path().join("c/access.yaml"), format!("{OPERATOR_ACCESS}{token}"))?;
+    eventually(TIMEOUT, || async {
+        let status = run_tricord(&["cluster", "status", &config]).await?;
+        ensure!(status.contains("`access` on 127.0.0.4"), "{status}");
+        Ok(())
+    })
+    .await?;
+    fs::write(root.path().join("c/access.yaml"), OPERATOR_ACCESS)?;
+    eventually(TIMEOUT, || run_tricord(&check)).await?;
 
     hosts[0].pause()?;
     // Each request has a new connection, so these would reach all hosts.

@@ -68,19 +68,23 @@ async fn status_names_processes_with_other_settings_or_files() -> Result<()> {
     let metadata = cluster.metadata_addresses();
     let dir = cluster.data_dir();
     let rules = |name: &str| dir.join(format!("{name}.yaml"));
+    let jobs = |name: &str| dir.join(format!("{name}-jobs.yaml"));
     for name in ["ingester-1", "ingester-2"] {
         std::fs::write(rules(name), "rules: []")?;
+        std::fs::write(jobs(name), format!("scrape_configs: [{{job_name: {name}}}]"))?;
         cluster.process(name)?.terminate(TIMEOUT).await?;
         let flags = [
             format!("--log-rules={}", rules(name).display()),
             format!("--ingester-ha-cluster-label={}", name.replace('-', "_")),
+            format!("--scrape-config={name}@{}", jobs(name).display()),
         ];
-        cluster.restart_with(name, &[], &[&flags[0], &flags[1]]).await?;
+        cluster.restart_with(name, &[], &[&flags[0], &flags[1], &flags[2]]).await?;
     }
 
     let parts = ["`ingester.ha_cluster_label`", &cluster.member("ingester-2")?.http];
     eventually(TIMEOUT, || check_reported(&metadata, &parts)).await?;
     ensure!(check_reported(&metadata, &["`log_rules`"]).await.is_err(), "only the paths differ");
+    ensure!(check_reported(&metadata, &["scrape_config"]).await.is_err(), "the tenants differ");
 
     std::fs::write(rules("ingester-2"), "rules: [] # edited")?;
     eventually(TIMEOUT, || check_reported(&metadata, &["`log_rules`"])).await

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::{Result, ensure};
+use anyhow::{Context, Result, ensure};
 use tricord_testkit::{ClusterTopology, LocalCluster, TestClient, eventually, items};
 
 use super::{BINARY, TIMEOUT, YAML_CONTENT_TYPE, always_firing_rules, write_file};
+use crate::faults::run_tricord;
 
 const FILE_GROUPS: usize = 20;
 const STORED_GROUPS: usize = 24;
@@ -70,6 +71,19 @@ async fn every_group_runs_once_and_every_proxy_lists_it() -> Result<()> {
         }
         ensure!(counts.iter().sum::<usize>() == FILE_GROUPS + STORED_GROUPS, "{counts:?}");
         ensure!(counts[1] > 0 && counts[2] > 0 && counts[3] == 0, "{counts:?}");
+        Ok(())
+    })
+    .await?;
+
+    // The status names the proxies without the file, except for the one that evaluates nothing.
+    let metadata = cluster.metadata_addresses();
+    let address = |name: &str| cluster.member(name).map(|member| member.http.clone());
+    let (without_file, query_only) = (address("proxy-2")?, address("proxy-4")?);
+    eventually(TIMEOUT, || async {
+        let status = run_tricord(&["cluster", "status", "--json", "--metadata", &metadata]).await?;
+        let (_, rest) = status.split_once("`rule_files` is absent on").context(status.clone())?;
+        let (absent, _) = rest.split_once("but present").context(status.clone())?;
+        ensure!(absent.contains(&without_file) && !absent.contains(&query_only), "{status}");
         Ok(())
     })
     .await?;

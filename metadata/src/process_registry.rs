@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use tricord_metadata_client::ABSENT_FILE_DIGEST;
 use tricord_model::Tenant;
 use tricord_wire::proto::metadata as pb;
 
@@ -119,7 +120,16 @@ impl ProcessRegistry {
 
         let conflicts = settings.into_iter().filter(|(_, values)| values.len() > 1).take(MAX_WARNINGS);
         conflicts
-            .map(|((name, _), values)| {
+            .map(|((name, _), mut values)| {
+                if let Some(mut absent) = values.remove(&ABSENT_FILE_DIGEST) {
+                    absent.truncate(MAX_LISTED_ADDRESSES);
+                    let present = values.into_values().flatten().next().unwrap_or_default();
+                    return format!(
+                        "`{name}` is absent on {} but present on {present}; it must be equal on all processes",
+                        absent.join(", ")
+                    );
+                }
+
                 let mut groups: Vec<Vec<&str>> = values.into_values().collect();
                 groups.sort_by_key(Vec::len);
                 let majority = groups.pop().unwrap_or_default();

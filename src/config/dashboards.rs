@@ -80,6 +80,10 @@ impl FileContent for DashboardFiles {
     type ParsedConfig = (Tenant, BTreeMap<String, ProvisionedDashboard>);
     const DESCRIPTION: &'static str = "dashboard directory";
 
+    fn shared_digest(&self) -> Option<(String, u64)> {
+        Some(("dashboards".to_owned(), file::digest((&self.tenant, &self.files))))
+    }
+
     fn read(path: &Path) -> Result<Self> {
         let argument = path.to_string_lossy();
         let (tenant, root) = file::split_tenant(&argument);

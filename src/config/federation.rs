@@ -22,8 +22,8 @@ impl file::FileContent for FederationContent {
     type ParsedConfig = FederationConfig;
     const DESCRIPTION: &'static str = "federation configuration";
 
-    fn shared_digest(&self) -> Option<(&'static str, u64)> {
-        Some(("federation", digest(&self.text)))
+    fn shared_digest(&self) -> Option<(String, u64)> {
+        Some(("federation".to_owned(), digest(&self.text)))
     }
 
     fn read(path: &Path) -> Result<Self> {

@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 pub(crate) use tricord_config_file::{read, read_large, read_rule_file, read_rule_text, read_text};
+use tricord_metadata_client::ABSENT_FILE_DIGEST;
 use tricord_model::Tenant;
 use xxhash_rust::xxh3::Xxh3DefaultBuilder;
 
@@ -28,7 +29,7 @@ pub trait FileContent: Clone + PartialEq + Send + 'static {
     }
 
     /// Returns the name of the setting and a digest of the content, if that must be equal on all processes.
-    fn shared_digest(&self) -> Option<(&'static str, u64)> {
+    fn shared_digest(&self) -> Option<(String, u64)> {
         None
     }
 
@@ -69,4 +70,9 @@ pub(crate) fn split_tenant(path: &str) -> (Tenant, &str) {
 /// Returns a hash that is the same in all processes of one version.
 pub(crate) fn digest(value: impl Hash) -> u64 {
     Xxh3DefaultBuilder.hash_one(value)
+}
+
+/// Like [`digest`], for content that may be missing.
+pub(crate) fn optional_digest(value: Option<impl Hash>) -> u64 {
+    value.map_or(ABSENT_FILE_DIGEST, digest)
 }

@@ -22,8 +22,8 @@ impl file::FileContent for LogRulesContent {
     type ParsedConfig = LogRules;
     const DESCRIPTION: &'static str = "log rules";
 
-    fn shared_digest(&self) -> Option<(&'static str, u64)> {
-        Some(("log_rules", digest((&self.text, &self.key))))
+    fn shared_digest(&self) -> Option<(String, u64)> {
+        Some(("log_rules".to_owned(), digest((&self.text, &self.key))))
     }
 
     fn read(path: &Path) -> Result<Self> {

@@ -69,12 +69,12 @@ impl FileContent for NotificationTexts {
     type ParsedConfig = BTreeMap<Tenant, TenantConfig>;
     const DESCRIPTION: &'static str = "notification configuration";
 
-    fn shared_digest(&self) -> Option<(&'static str, u64)> {
+    fn shared_digest(&self) -> Option<(String, u64)> {
         let texts = self.0.iter().map(|(tenant, texts)| {
             let on_call = texts.on_call.as_ref().map(|source| &source.text);
             (tenant, &texts.alertmanager.text, &texts.templates, on_call, &texts.link_secret)
         });
-        Some(("alertmanager_config", digest(Vec::from_iter(texts))))
+        Some(("alertmanager_config".to_owned(), digest(Vec::from_iter(texts))))
     }
 
     fn read(entries: &Path) -> Result<Self> {

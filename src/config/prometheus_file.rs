@@ -228,8 +228,13 @@ impl FileContent for ScrapeJobsContent {
     type ParsedConfig = ScrapeConfig;
     const DESCRIPTION: &'static str = "scrape configuration";
 
-    fn shared_digest(&self) -> Option<(&'static str, u64)> {
-        Some(("scrape_config", digest((&self.main.text, Vec::from_iter(self.included.texts.values())))))
+    fn shared_digest(&self) -> Option<(String, u64)> {
+        // Only the scrapers of one tenant share targets.
+        let name = match self.main.tenant == Tenant::default() {
+            true => "scrape_config".to_owned(),
+            false => format!("{}@scrape_config", self.main.tenant),
+        };
+        Some((name, digest((&self.main.text, Vec::from_iter(self.included.texts.values())))))
     }
 
     fn read(setting: &Path) -> Result<Self> {
@@ -282,6 +287,11 @@ impl FileContent for PrometheusRulesContent {
     type ParsedConfig = (GroupMap, RuleDefaults);
     const DESCRIPTION: &'static str = "rule files of the scrape configuration";
 
+    fn shared_digest(&self) -> Option<(String, u64)> {
+        let rules = (!self.files.texts.is_empty()).then_some((&self.tenant, &self.files.texts));
+        Some(("scrape_config.rule_files".to_owned(), file::optional_digest(rules)))
+    }
+
     fn read(setting: &Path) -> Result<Self> {
         let main = PrometheusText::read(setting)?;
         let references = main.references()?;
@@ -301,6 +311,13 @@ impl FileContent for PrometheusRulesContent {
     }
 }
 
+/// The unparsed `alerting` section.
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct AlertingSection {
+    alerting: Option<serde_json::Value>,
+}
+
 /// The content of a [`PrometheusAlertingFile`].
 #[derive(Clone, PartialEq)]
 pub(crate) struct PrometheusAlertingContent(PrometheusText);
@@ -308,6 +325,11 @@ pub(crate) struct PrometheusAlertingContent(PrometheusText);
 impl FileContent for PrometheusAlertingContent {
     type ParsedConfig = tricord_alertmanager::Config;
     const DESCRIPTION: &'static str = "alerting section of the scrape configuration";
+
+    fn shared_digest(&self) -> Option<(String, u64)> {
+        let alerting = self.0.deserialize::<AlertingSection>().ok().and_then(|section| section.alerting);
+        Some(("alerting_config".to_owned(), file::optional_digest(alerting)))
+    }
 
     fn read(setting: &Path) -> Result<Self> {
         PrometheusText::read(setting).map(Self)

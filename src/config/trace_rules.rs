@@ -74,8 +74,8 @@ impl file::FileContent for TraceRulesContent {
     type ParsedConfig = TraceRules;
     const DESCRIPTION: &'static str = "trace rules";
 
-    fn shared_digest(&self) -> Option<(&'static str, u64)> {
-        Some(("trace_rules", digest(&self.0)))
+    fn shared_digest(&self) -> Option<(String, u64)> {
+        Some(("trace_rules".to_owned(), digest(&self.0)))
     }
 
     fn read(path: &Path) -> Result<Self> {

@@ -23,6 +23,12 @@ impl file::FileContent for WebConfigContent {
     type ParsedConfig = WebRules;
     const DESCRIPTION: &'static str = "web configuration";
 
+    fn shared_digest(&self) -> Option<(String, u64)> {
+        // Certificates differ between hosts. A password cannot be guessed from the digest without the salt of its hash.
+        let config = WebConfig::parse(&self.text).ok()?;
+        Some(("basic_auth_users".to_owned(), file::optional_digest(config.password_hashes())))
+    }
+
     fn read(path: &Path) -> Result<Self> {
         let text = file::read_text(path)?;
         let mut files = BTreeMap::new();
@@ -77,6 +83,10 @@ pub type AccessFile = WatchedFile<AccessContent>;
 impl file::FileContent for AccessContent {
     type ParsedConfig = AccessPolicy;
     const DESCRIPTION: &'static str = "access configuration";
+
+    fn shared_digest(&self) -> Option<(String, u64)> {
+        Some(("access".to_owned(), file::digest(AccessPolicy::describe_without_secrets(&self.0))))
+    }
 
     fn read(path: &Path) -> Result<Self> {
         Ok(Self(file::read_text(path)?))

@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use tricord_metadata_client::ABSENT_FILE_DIGEST;
 
+use crate::config::file::{optional_digest, read_text};
 use crate::config::{Settings, digest};
 use crate::server::ProcessRole;
 
@@ -40,38 +42,72 @@ const SHARED_SETTINGS: [(ProcessRole, &[&str]); 4] = [
             "ingester.spread_streams_above",
         ],
     ),
-    (
-        ProcessRole::Proxy,
-        &["federation", "proxy.lookback_delta", "rules.evaluation_interval", "rules.incident_notifications"],
-    ),
+    (ProcessRole::Proxy, &["federation", "proxy.lookback_delta"]),
 ];
+
+/// The files whose absence each role reports.
+const SHARED_FILES: [(ProcessRole, &[&str]); 2] = [
+    (ProcessRole::Ingester, &["access", "basic_auth_users"]),
+    (ProcessRole::Proxy, &["access", "basic_auth_users", "alertmanager_config", "dashboards"]),
+];
+
+/// The further settings and files of a proxy that evaluates rules.
+const RULER_SETTINGS: [&str; 3] =
+    ["alertmanager", "rules.evaluation_interval", "rules.incident_notifications"];
+const RULER_FILES: [&str; 3] = ["alerting_config", "rule_files", "scrape_config.rule_files"];
 
 /// The current digests by the name of the setting. Clones share them.
 #[derive(Clone, Default)]
-pub(super) struct SettingDigests(Arc<Mutex<BTreeMap<&'static str, u64>>>);
+pub(super) struct SettingDigests(Arc<Mutex<BTreeMap<String, u64>>>);
 
 impl SettingDigests {
-    /// Adds the settings of `role`, except for the files that already have a digest.
+    /// Adds the settings and the absent files of `role`, except for the files that already have a digest.
     pub(super) fn add_settings(&self, role: ProcessRole, settings: &Settings) {
-        let settings = serde_json::to_value(settings).unwrap_or_default();
-        let lists = SHARED_SETTINGS.iter().filter(|(owner, _)| role == *owner || role == ProcessRole::All);
+        let has_role = |owner: ProcessRole| role == owner || role == ProcessRole::All;
+        let names_in = |lists: &[(ProcessRole, &[&'static str])]| -> Vec<&'static str> {
+            lists
+                .iter()
+                .filter(|(owner, _)| has_role(*owner))
+                .flat_map(|(_, names)| *names)
+                .copied()
+                .collect()
+        };
 
-        for name in lists.flat_map(|(_, names)| *names) {
-            let value = settings.pointer(&format!("/{}", name.replace('.', "/")));
+        let mut names = names_in(&SHARED_SETTINGS);
+        let mut files = names_in(&SHARED_FILES);
+        if has_role(ProcessRole::Proxy) && settings.rules.enabled {
+            names.extend(RULER_SETTINGS);
+            files.extend(RULER_FILES);
+        }
+
+        let values = serde_json::to_value(settings).unwrap_or_default();
+        let mut digests = self.0.lock();
+        for name in names {
+            let value = values.pointer(&format!("/{}", name.replace('.', "/")));
             debug_assert!(value.is_some(), "unknown setting {name}");
-            self.0.lock().entry(name).or_insert(digest(value));
+            digests.entry(name.to_owned()).or_insert(digest(value));
+        }
+        for name in files {
+            digests.entry(name.to_owned()).or_insert(ABSENT_FILE_DIGEST);
+        }
+
+        // This file is read only at startup.
+        if has_role(ProcessRole::Proxy) {
+            let text = read_text(&settings.proxy.entity_definitions).ok();
+            digests.insert("proxy.entity_definitions".to_owned(), optional_digest(text));
         }
     }
 
     /// Replaces the digest of a setting with that of its `files`.
-    pub(super) fn set_files(&self, files: impl Iterator<Item = (&'static str, u64)>) {
+    pub(super) fn set_files(&self, files: impl Iterator<Item = (String, u64)>) {
         let files: Vec<_> = files.collect();
-        if let Some((name, _)) = files.first() {
-            self.0.lock().insert(name, digest(&files));
+        if let Some((name, first)) = files.first() {
+            let present = (*first != ABSENT_FILE_DIGEST).then_some(&files);
+            self.0.lock().insert(name.clone(), optional_digest(present));
         }
     }
 
     pub(super) fn to_vec(&self) -> Vec<(String, u64)> {
-        self.0.lock().iter().map(|(name, digest)| ((*name).to_owned(), *digest)).collect()
+        self.0.lock().clone().into_iter().collect()
     }
 }

@@ -61,10 +61,16 @@ impl<C: FileContent> WatchedFile<C> {
                     Some(request) = requests.recv() => Some(request),
                 };
 
+                let mut has_changed = false;
                 for file in &mut active_files {
-                    file.reload().await.into_iter().for_each(&mut apply);
+                    if let Some(parsed) = file.reload().await {
+                        apply(parsed);
+                        has_changed = true;
+                    }
                 }
-                publish_digests(&active_files);
+                if has_changed {
+                    publish_digests(&active_files);
+                }
 
                 let error = active_files.iter().find_map(ActiveFile::describe_error);
                 reload_successful.set(error.is_none().into());

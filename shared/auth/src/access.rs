@@ -12,7 +12,11 @@ use crate::error::{WebConfigError, invalid_config, redact_yaml_error};
 use crate::oidc::{OidcConfig, OidcValidator};
 use crate::permissions::{ALL_TENANTS, Permissions};
 
-/// The contents of the access file.
+/// The hex digits of a token's hash that are compared between processes. They miss one in 65,536 replaced tokens, and
+/// are too few to confirm a guess.
+const COMPARED_HASH_DIGITS: usize = 4;
+
+/// The contents of the access file. Its `Debug` output omits the OIDC client secret.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 struct AccessConfig {
@@ -50,6 +54,21 @@ pub struct AccessPolicy {
 }
 
 impl AccessPolicy {
+    /// Describes an access file for comparison with that of another process. The description has no comments, no
+    /// client secret, and only the start of each token's hash. Returns `None` if the file is malformed.
+    #[must_use]
+    pub fn describe_without_secrets(text: &str) -> Option<String> {
+        let config: Option<AccessConfig> = tricord_yaml::from_str(text).ok()?;
+        let mut config = config.unwrap_or_default();
+
+        let tokens = config.tokens.values_mut().flat_map(|token| &mut token.sha256);
+        let browser_tokens = config.browser_tokens.values_mut().flat_map(|token| &mut token.sha256);
+        for hash in tokens.chain(browser_tokens) {
+            *hash = hash.to_lowercase().chars().take(COMPARED_HASH_DIGITS).collect();
+        }
+        Some(format!("{config:?}"))
+    }
+
     /// Parses an access file.
     ///
     /// # Errors
@@ -153,6 +172,20 @@ mod tests {
 
     use super::*;
     use crate::route::{RouteAccess, test_request};
+
+    #[test]
+    fn description_shows_a_replaced_token_but_no_secret() {
+        let describe = |hash: &str, secret: &str| {
+            let text = format!(
+                "tokens: {{ci: {{sha256: ['{hash}'], tenants: [a], rights: [read]}}}} # {secret}\n\
+                 oidc: {{issuer: i, audience: a, grants: [], sign_in: {{client_secret: {secret}}}}}\n"
+            );
+            AccessPolicy::describe_without_secrets(&text).unwrap()
+        };
+
+        assert_ne!(describe("abcd00", "one"), describe("abce00", "one"));
+        assert_eq!(describe("abcd00", "one"), describe("ABCD11", "two"));
+    }
 
     #[test]
     fn restricts_users_to_their_tenants() {

@@ -38,6 +38,12 @@ struct RateLimitConfig {
 }
 
 impl WebConfig {
+    /// Returns the bcrypt hash of each user's password, or `None` if there are no users.
+    #[must_use]
+    pub fn password_hashes(&self) -> Option<&BTreeMap<String, String>> {
+        self.basic_auth_users.as_ref().filter(|users| !users.is_empty())
+    }
+
     /// Parses a web configuration file.
     ///
     /// # Errors

@@ -24,6 +24,9 @@ const INITIAL_INTERVAL: Duration = Duration::from_millis(500);
 /// Timeout for the final heartbeat, which announces that the node is shutting down.
 const DEREGISTER_TIMEOUT: Duration = Duration::from_secs(1);
 
+/// The value in [`HeartbeatReport::setting_digests`] for a file that the process does not have.
+pub const ABSENT_FILE_DIGEST: u64 = 0;
+
 /// The state that a process reports in each heartbeat. Stateless roles leave the storage fields at their
 /// defaults.
 #[derive(Clone, Debug, Default)]

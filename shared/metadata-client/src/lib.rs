@@ -37,7 +37,7 @@ mod watch;
 pub use cluster::{ClusterHandle, DiskProbe, ProposalResponse, RECORDS_FORMAT_LEVEL, RuleLeases};
 pub use commands::{DeleteCommand, WriteCommand};
 pub use dialer::{Dialer, TcpDialer, lazy_channel, set_peer_tls};
-pub use heartbeat::{HeartbeatHandle, HeartbeatReport};
+pub use heartbeat::{ABSENT_FILE_DIGEST, HeartbeatHandle, HeartbeatReport};
 pub use identity::{IdentityError, NodeIdentity};
 pub use node_discovery::{NodeReports, discover_nodes};
 pub use object_collection::{ObjectCollection, StoredObject};

@@ -8,7 +8,9 @@ use tricord_alertmanager::{AlertSender, Config};
 use tricord_ruler::Ruler;
 
 use crate::config::file::read_text;
-use crate::config::{FileContent, PrometheusAlertingFile, Settings, WatchedFile, open_prometheus_file};
+use crate::config::{
+    FileContent, PrometheusAlertingFile, Settings, WatchedFile, digest, open_prometheus_file,
+};
 use crate::server::process::ProcessContext;
 
 /// The text of the alerting configuration, and the directory that its relative paths are resolved against.
@@ -21,6 +23,10 @@ struct AlertingContent {
 impl FileContent for AlertingContent {
     type ParsedConfig = Config;
     const DESCRIPTION: &'static str = "alerting configuration";
+
+    fn shared_digest(&self) -> Option<(String, u64)> {
+        Some(("alerting_config".to_owned(), digest(&self.text)))
+    }
 
     fn read(path: &Path) -> Result<Self> {
         let dir = path.parent().unwrap_or(Path::new("")).to_owned();

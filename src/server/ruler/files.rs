@@ -31,8 +31,8 @@ impl FileContent for RuleFileTexts {
     type ParsedConfig = GroupMap;
     const DESCRIPTION: &'static str = "recording and alerting rules";
 
-    fn shared_digest(&self) -> Option<(&'static str, u64)> {
-        Some(("rule_files", digest(&self.0)))
+    fn shared_digest(&self) -> Option<(String, u64)> {
+        Some(("rule_files".to_owned(), digest(&self.0)))
     }
 
     fn read(patterns: &Path) -> Result<Self> {
