@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use tricord_testkit::{ClusterTopology, LocalCluster, RemoteSeries, TestClient, eventually};
 
 use super::oracle::{OracleWriter, check_readable, now_ms, write_probe};
-use super::{BINARY, TIMEOUT, ingester_and_proxy, run_tricord};
+use super::{BINARY, TIMEOUT, check_reported, ingester_and_proxy, run_tricord};
 
 /// The `--memory-limit` of each process.
 const MEMORY_LIMIT_MIB: u64 = 128;
@@ -20,9 +20,10 @@ const MEMORY_LIMIT_MIB: u64 = 128;
 /// retains.
 const MAX_OVERHEAD_MIB: u64 = 200;
 const NEW_SERIES_PER_REQUEST: u64 = 2_000;
-/// Memory counts as full after writes have been rejected for this duration.
-const MIN_FULL_DURATION: Duration = Duration::from_secs(3);
-const PROBE_INTERVAL: Duration = Duration::from_millis(50);
+/// The part of the error that identifies a new series without memory.
+const NO_MEMORY_ERROR: &str = "no memory for more series of tenant flood";
+/// The parts of the cluster status during a flood.
+const FLOOD_STATUS: [&str; 2] = ["short of memory", "new series of tenant flood;"];
 
 fn resident_mib(pid: u32) -> Result<u64> {
     let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
@@ -49,7 +50,7 @@ async fn flood_new_series(
             Ok(()) => accepted += NEW_SERIES_PER_REQUEST,
             Err(error) => {
                 let text = format!("{error:#}");
-                ensure!(text.contains("429") || text.contains("503"), "{text}");
+                ensure!(["429", "503", NO_MEMORY_ERROR].iter().any(|part| text.contains(part)), "{text}");
                 rejected += 1;
             }
         }
@@ -67,59 +68,133 @@ async fn count_flood_series(proxy: &TestClient) -> Result<f64> {
     Ok(count)
 }
 
-/// New series that exceed the memory limit are rejected, no process crashes, and acknowledged writes survive.
-/// After the flood, writes succeed again without a restart.
+/// Tasks that run [`flood_new_series`] for the tenant `flood`.
+struct SeriesFlood {
+    tasks: JoinSet<Result<(u64, u64)>>,
+    stop: Arc<AtomicBool>,
+}
+
+impl SeriesFlood {
+    /// Starts the flood, and returns when new series are rejected with status 400 and the cluster status reports it.
+    async fn start(cluster: &LocalCluster) -> Result<Self> {
+        let client = cluster.ingester()?.with_tenant("flood");
+        let (stop, next_series_id) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
+        let mut tasks = JoinSet::new();
+        for _ in 0..4 {
+            tasks.spawn(flood_new_series(client.clone(), next_series_id.clone(), stop.clone()));
+        }
+
+        let metadata = cluster.metadata_addresses();
+        eventually(TIMEOUT * 2, || check_reported(&metadata, &FLOOD_STATUS)).await?;
+        eventually(TIMEOUT, async || {
+            let line = format!("extra{{n=\"{}\"}} 1\n", next_series_id.fetch_add(1, Ordering::Relaxed));
+            let error = client.import(&line).await.err().context("a new series was accepted")?.to_string();
+            ensure!(error.contains("status 400") && error.contains(NO_MEMORY_ERROR), "{error}");
+            Ok(())
+        })
+        .await?;
+        Ok(Self { tasks, stop })
+    }
+
+    /// Stops the flood, and returns the number of series in its acknowledged requests.
+    async fn finish(mut self) -> Result<u64> {
+        self.stop.store(true, Ordering::Relaxed);
+        let mut accepted = 0;
+        while let Some(result) = self.tasks.join_next().await {
+            let (task_accepted, _) = result??;
+            accepted += task_accepted;
+        }
+        ensure!(accepted > 0, "no series of the flood was accepted");
+        Ok(accepted)
+    }
+}
+
+fn check_resident_memory(name: &str, pid: u32, limit_mib: u64) -> Result<()> {
+    let mib = resident_mib(pid).with_context(|| format!("{name} has exited"))?;
+    ensure!(
+        mib <= limit_mib + MAX_OVERHEAD_MIB,
+        "{name} uses {mib} MiB with a memory limit of {limit_mib} MiB"
+    );
+    Ok(())
+}
+
+/// New series that exceed the memory limit are rejected, but neither the existing series of their tenant nor the new
+/// series of another. No process crashes, and acknowledged writes survive.
 #[tokio::test(flavor = "multi_thread")]
-async fn rejects_series_flood_and_recovers_without_restart() -> Result<()> {
+async fn rejects_series_flood_but_no_other_writes() -> Result<()> {
     let flags = ["--own-telemetry=false".to_owned(), format!("--memory-limit={MEMORY_LIMIT_MIB}MiB")];
     let topology = ClusterTopology { flags: flags.to_vec(), ..ClusterTopology::default() };
     let cluster = LocalCluster::start(BINARY, &topology).await?;
     let (ingester, proxy) = ingester_and_proxy(&cluster)?;
     let writer = OracleWriter::with_rate(ingester.clone(), 2_000.0).await?;
     eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
+    let flooding_tenant = ingester.clone().with_tenant("flood");
+    eventually(TIMEOUT, || write_probe(&flooding_tenant)).await?;
 
-    let (stop, next_series_id) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
-    let mut floods = JoinSet::new();
-    for _ in 0..4 {
-        floods.spawn(flood_new_series(ingester.clone(), next_series_id.clone(), stop.clone()));
+    // The timeouts end before idle series are evicted.
+    let flood = SeriesFlood::start(&cluster).await?;
+    eventually(TIMEOUT, || write_probe(&flooding_tenant))
+        .await
+        .context("existing series of the flooding tenant")?;
+    eventually(TIMEOUT, || write_probe(&ingester)).await.context("new series of another tenant")?;
+    for member in cluster.members() {
+        check_resident_memory(&member.name, member.pid, MEMORY_LIMIT_MIB)?;
     }
-    // At first, flushes free memory. Eventually the series themselves fill it.
-    let check_memory_full = async || {
-        let started = Instant::now();
-        while started.elapsed() <= MIN_FULL_DURATION {
-            let error = write_probe(&ingester).await.err().map(|error| format!("{error:#}"));
-            ensure!(error.is_some_and(|message| message.contains("memory")), "memory is not full yet");
-            tokio::time::sleep(PROBE_INTERVAL).await;
-        }
-        Ok(())
-    };
-    eventually(TIMEOUT * 2, check_memory_full).await?;
-    let members: Vec<(String, u32)> =
-        cluster.members().map(|member| (member.name.clone(), member.pid)).collect();
-    for (name, pid) in members {
-        let mib = resident_mib(pid).with_context(|| format!("{name} has exited"))?;
-        println!("{name} uses {mib} MiB");
-        ensure!(
-            mib <= MEMORY_LIMIT_MIB + MAX_OVERHEAD_MIB,
-            "{name} uses {mib} MiB with a memory limit of {MEMORY_LIMIT_MIB} MiB"
-        );
-    }
-    stop.store(true, Ordering::Relaxed);
-    let (mut accepted, mut rejected) = (0, 0);
-    while let Some(flood) = floods.join_next().await {
-        let (task_accepted, task_rejected) = flood??;
-        (accepted, rejected) = (accepted + task_accepted, rejected + task_rejected);
-    }
-    println!("{accepted} new series accepted, {rejected} requests rejected");
-    ensure!(accepted > 0 && rejected > 0, "{accepted} series accepted, {rejected} requests rejected");
 
-    let started = Instant::now();
-    let readable = count_flood_series(&proxy).await?;
+    let accepted = flood.finish().await?;
+    let readable = count_flood_series(&proxy.clone().with_tenant("flood")).await?;
     ensure!(readable >= accepted as f64, "{readable} of {accepted} series can be read");
-    eventually(TIMEOUT * 4, || write_probe(&ingester)).await.context("after the flood")?;
-    println!("writes resumed after {:?}", started.elapsed());
     let ack_log = writer.finish().await?;
     eventually(TIMEOUT, || ack_log.check_stored(&proxy)).await
+}
+
+/// A flood fails no write of a steady tenant with pod churn, and no write to the flooding tenant's existing series. Only
+/// one data node is short of memory, so the other primaries must reject the flood for it. The flood outlasts the first
+/// eviction, and afterwards the cluster recovers without a restart.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "soak test"]
+async fn steady_tenant_loses_no_write_beside_a_series_flood() -> Result<()> {
+    const LIMIT_MIB: u64 = 384;
+    const FLOOD_DURATION: Duration = Duration::from_secs(200);
+    const POD_INTERVAL: Duration = Duration::from_millis(200);
+
+    let mut cluster = LocalCluster::start(BINARY, &ClusterTopology::default()).await?;
+    let small_node =
+        cluster.members().find(|member| member.role == "querier").context("no data node")?.name.clone();
+    cluster.kill(&small_node).await?;
+    cluster.restart_with(&small_node, &[], &[format!("--memory-limit={LIMIT_MIB}MiB").as_str()]).await?;
+    let pid = cluster.process(&small_node)?.pid();
+    let metadata = cluster.metadata_addresses();
+    eventually(TIMEOUT, || check_reported(&metadata, &["everything is in sync"])).await?;
+
+    let (ingester, proxy) = ingester_and_proxy(&cluster)?;
+    let (flood_ingester, flood_proxy) =
+        (ingester.clone().with_tenant("flood"), proxy.clone().with_tenant("flood"));
+    let steady_writer = OracleWriter::with_rate(ingester.clone(), 2_000.0).await?;
+    let existing_writer = OracleWriter::with_rate(flood_ingester.clone(), 2_000.0).await?;
+
+    let flood = SeriesFlood::start(&cluster).await?;
+    let started = Instant::now();
+    let mut pods = 0_u32;
+    while started.elapsed() < FLOOD_DURATION {
+        let line = format!("pod_up{{pod=\"shop-{pods}\"}} 1\n");
+        ingester.import(&line).await.context("a new series of the steady tenant")?;
+        pods += 1;
+        check_resident_memory(&small_node, pid, LIMIT_MIB)?;
+        tokio::time::sleep(POD_INTERVAL).await;
+    }
+    flood.finish().await?;
+
+    for (writer, reader) in [(steady_writer, &proxy), (existing_writer, &flood_proxy)] {
+        let ack_log = writer.finish().await?;
+        ensure!(ack_log.errors.is_empty(), "writes were rejected: {:?}", ack_log.errors.first());
+        eventually(TIMEOUT, || ack_log.check_stored(reader)).await?;
+    }
+    let stored = proxy.value("count(count_over_time(pod_up[1h]))", None).await?;
+    ensure!(stored == f64::from(pods), "{stored} of {pods} new series are stored");
+
+    eventually(TIMEOUT * 4, || check_reported(&metadata, &["everything is in sync"])).await?;
+    eventually(TIMEOUT, || write_probe(&flood_ingester)).await.context("new series after the flood")
 }
 
 /// Writes above a tenant's rate limit get a retryable error, and other tenants are unaffected.

@@ -14,8 +14,9 @@
 //! [`start`] opens the store, registers the node and returns a running [`Querier`]. Other roles call it
 //! through [`Querier::service`]. [`Config`] has the settings.
 //!
-//! `memory_guard` keeps resident memory near the memory limit, and `agent_states` holds the state of OpAMP
-//! agents for the control plane. `store_mirror` keeps a copy of the configuration store on disk.
+//! `memory_guard` keeps resident memory near the memory limit, and `series_guard` decides whose new series do not fit.
+//! `agent_states` holds the state of OpAMP agents for the control plane.
+//! `store_mirror` keeps a copy of the configuration store on disk.
 //! `reshard` converts a backup to writes for a cluster with another shard count.
 //! `tenant_purge` removes the data of deleted tenants.
 
@@ -35,6 +36,7 @@ mod node;
 mod replica;
 mod reshard;
 mod sampling;
+mod series_guard;
 mod service;
 mod size_limit;
 mod span_metrics;

@@ -5,14 +5,13 @@
 //! two thirds of that amount, and writes wait for the flush when they reach all of it. Memtables always get
 //! a minimum, so writes continue even if a flush cannot bring the process below its limit.
 //!
-//! A flush does not free series. If they keep growing at the limit, samples are rejected for as long as the
-//! eviction of idle series takes.
+//! A flush does not free series. The guard passes the memory that they may use to the [`SeriesGuard`].
 
 mod policy;
 mod span_load;
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::Duration;
 
@@ -21,6 +20,7 @@ use tricord_runtime::MemoryBudget;
 use tricord_storage::{self as storage, Store};
 
 use crate::metrics::QuerierMetrics;
+use crate::series_guard::SeriesGuard;
 use policy::MemoryPolicy;
 use span_load::SpanLoad;
 
@@ -32,6 +32,8 @@ const MAX_INTERVAL: Duration = Duration::from_secs(1);
 const FAST_CHANGE_DIVISOR: u64 = 1024;
 /// Interval at which a waiting write checks whether it can continue.
 const WRITE_POLL_INTERVAL: Duration = Duration::from_millis(5);
+/// Interval between flushes of all memtables while new series are rejected.
+const FULL_FLUSH_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Decides when writes must wait for memory, and flushes memtables to free it.
 pub(crate) struct MemoryGuard {
@@ -41,20 +43,24 @@ pub(crate) struct MemoryGuard {
     store_limit: u64,
     /// Writes wait while the store uses more than this number of bytes.
     write_limit: AtomicU64,
-    has_too_many_series: AtomicBool,
-    series_headroom_bytes: AtomicU64,
+    series_guard: Arc<SeriesGuard>,
     pub(crate) spans: SpanLoad,
 }
 
 impl MemoryGuard {
     /// Creates a guard. `store_limit` is the store's own memory limit in bytes.
-    pub(crate) fn new(store: Arc<Store>, budget: MemoryBudget, store_limit: u64, counts_spans: bool) -> Self {
+    pub(crate) fn new(
+        store: Arc<Store>,
+        series_guard: Arc<SeriesGuard>,
+        budget: MemoryBudget,
+        store_limit: u64,
+        counts_spans: bool,
+    ) -> Self {
         Self {
             store,
             store_limit,
             write_limit: AtomicU64::new(u64::MAX),
-            has_too_many_series: AtomicBool::new(false),
-            series_headroom_bytes: AtomicU64::new(store_limit / 2),
+            series_guard,
             spans: SpanLoad::new(if counts_spans { budget.limit() } else { u64::MAX }),
             budget,
         }
@@ -71,28 +77,19 @@ impl MemoryGuard {
         wait_while(deadline, || self.spans.is_period_full() && self.store.is_replayed()).await;
     }
 
-    /// Returns whether samples must be rejected, because they might create more series.
-    pub(crate) fn has_too_many_series(&self) -> bool {
-        self.has_too_many_series.load(Ordering::Relaxed)
-    }
-
-    /// Returns the memory that new series can use without blocking writes, in bytes.
-    pub(crate) fn series_headroom_bytes(&self) -> u64 {
-        self.series_headroom_bytes.load(Ordering::Relaxed)
-    }
-
     /// Measures memory and flushes memtables until the sender of `stop_signal` is dropped.
     pub(crate) fn run(&self, stop_signal: &Receiver<()>, metrics: &QuerierMetrics) {
         let mut policy = MemoryPolicy::new(self.budget.limit(), self.store_limit);
         let mut interval = MIN_INTERVAL;
         let mut last_used = 0;
+        let mut next_full_flush = Instant::now();
         while let Err(RecvTimeoutError::Timeout) = stop_signal.recv_timeout(interval) {
             // A flush would wait for the replay. Until then, only the store's own limit applies.
             if !self.store.is_replayed() {
                 continue;
             }
 
-            let result = self.enforce_limits(&mut policy);
+            let result = self.enforce_limits(&mut policy, &mut next_full_flush);
             let used = self.store.memory();
             self.budget.set_store_usage(used);
 
@@ -111,20 +108,25 @@ impl MemoryGuard {
     }
 
     /// Updates the limits for writes, and flushes if necessary. Returns whether anything was flushed.
-    fn enforce_limits(&self, policy: &mut MemoryPolicy) -> Result<bool, storage::Error> {
+    fn enforce_limits(
+        &self,
+        policy: &mut MemoryPolicy,
+        next_full_flush: &mut Instant,
+    ) -> Result<bool, storage::Error> {
         let usage = self.store.memory_usage();
         let resident_bytes = tricord_platform::resident_bytes().unwrap_or(0);
-        let limits = policy.update(resident_bytes, usage, Instant::now());
+        let limits = policy.update(resident_bytes, usage);
 
         self.write_limit.store(usage.series_bytes + limits.memtable_bytes, Ordering::Relaxed);
-        self.series_headroom_bytes.store(limits.series_headroom_bytes, Ordering::Relaxed);
+        self.series_guard.set_process_limit(limits.series_bytes);
         self.spans.set_memory_low(limits.is_near_ceiling);
-        self.store.set_process_memory_low(limits.is_above_ceiling);
-        let had_too_many_series =
-            self.has_too_many_series.swap(limits.has_too_many_series, Ordering::Relaxed);
+        // Only a primary can evict series, so it does that early for its followers too.
+        let is_rejecting = self.series_guard.is_any_node_rejecting();
+        self.store.set_process_memory_low(limits.is_above_ceiling || is_rejecting);
 
         let third = limits.memtable_bytes / 3;
-        let report = if limits.has_too_many_series && !had_too_many_series {
+        let report = if is_rejecting && Instant::now() >= *next_full_flush {
+            *next_full_flush = Instant::now() + FULL_FLUSH_INTERVAL;
             // A series can be evicted only after all of its samples are flushed.
             self.store.shrink_memtables(0, 0)?
         } else if usage.memtable_bytes >= 2 * third {

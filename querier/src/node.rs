@@ -33,6 +33,7 @@ use crate::memory_guard::MemoryGuard;
 use crate::metrics::{QuerierMetrics, StoreCollector};
 use crate::replica::{ReplicaDeps, ReplicaManager};
 use crate::sampling;
+use crate::series_guard::SeriesGuard;
 use crate::service::QuerierService;
 use crate::size_limit::SizeLimiter;
 use crate::span_metrics;
@@ -154,10 +155,14 @@ pub async fn start_with_gate(
         None => None,
     };
 
+    let series_guard = Arc::new(SeriesGuard::new(store.clone(), config.memory_limit()));
+    tokio::spawn(series_guard.clone().run(background_shutdown.clone()));
+
     let replicas = ReplicaManager::start(ReplicaDeps {
         node: identity.node_id,
         cluster_id: identity.cluster_id.clone(),
         store: store.clone(),
+        series_guard: series_guard.clone(),
         cluster: deps.cluster.clone(),
         dir: dir.clone(),
         timing,
@@ -176,6 +181,7 @@ pub async fn start_with_gate(
     let draining = Arc::new(AtomicBool::new(shutdown.is_triggered()));
     let memory_guard = Arc::new(MemoryGuard::new(
         store.clone(),
+        series_guard,
         deps.memory,
         config.memory_limit(),
         config.span_metrics.enabled,
@@ -464,6 +470,7 @@ fn build_report(replicas: &Arc<ReplicaManager>, dir: &Path) -> HeartbeatReport {
 
     HeartbeatReport {
         warnings: Vec::from_iter(retry_warning.map(str::to_owned)),
+        problems: Vec::from_iter(replicas.series_guard.describe_problem(replicas.node)),
         replicas: replicas.handles().into_iter().map(replica_report).collect(),
         disk_used_bytes: stats.disk_bytes + stats.wal_bytes,
         disk_free_bytes,

@@ -48,6 +48,7 @@ pub(crate) use recovery_state::{RecoveryClaim, read_map};
 pub(crate) use tenants::TenantSeriesCache;
 
 use crate::metrics::QuerierMetrics;
+use crate::series_guard::SeriesGuard;
 use handle::ReplicaState;
 use joiner_copies::PeerPosition;
 use min_map_version::MinMapVersion;
@@ -59,6 +60,7 @@ pub(crate) struct ReplicaManager {
     pub(crate) node: NodeId,
     pub(crate) cluster_id: String,
     pub(crate) store: Arc<Store>,
+    pub(crate) series_guard: Arc<SeriesGuard>,
     pub(crate) cluster: ClusterHandle,
     min_map_version: MinMapVersion,
     recovery_claim: RecoveryClaim,
@@ -98,6 +100,7 @@ pub(crate) struct ReplicaDeps {
     pub(crate) node: NodeId,
     pub(crate) cluster_id: String,
     pub(crate) store: Arc<Store>,
+    pub(crate) series_guard: Arc<SeriesGuard>,
     pub(crate) cluster: ClusterHandle,
     /// The directory that holds the node's identity.
     pub(crate) dir: PathBuf,
@@ -126,6 +129,7 @@ impl ReplicaManager {
             node: deps.node,
             cluster_id: deps.cluster_id,
             store: deps.store,
+            series_guard: deps.series_guard,
             cluster: deps.cluster,
             min_map_version: MinMapVersion::open(&deps.dir),
             recovery_claim: RecoveryClaim::default(),

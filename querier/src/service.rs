@@ -92,6 +92,7 @@ impl DataNode for QuerierService {
 
     async fn replicate(&self, request: pb::ReplicateRequest) -> Result<pb::ReplicateResponse, Error> {
         let _write = self.scheduler.begin_write();
+        self.replicas.series_guard.measure_if_changed();
         self.replicas.replicate(request).await
     }
 

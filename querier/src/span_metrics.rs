@@ -117,7 +117,8 @@ async fn run_generator(
             service.writer.end_span_periods(generator.periods_to_end(&service.replicas)).await;
         }
 
-        generator.outbox.set_series_headroom(service.writer.memory.series_headroom_bytes());
+        let (headroom_bytes, rejected_tenants) = service.replicas.series_guard.headroom();
+        generator.outbox.set_series_headroom(headroom_bytes, rejected_tenants);
         let replicas = Arc::clone(&service.replicas);
         generator = blocking(move || {
             generator.count_new_spans(&replicas);

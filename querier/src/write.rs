@@ -28,7 +28,9 @@ use crate::metrics::QuerierMetrics;
 use crate::replica::{ReplicaHandle, ReplicaManager, shard_not_hosted};
 use group_commit::GroupCommitQueue;
 use outcome::{AppendOutcome, PendingAppend, wait_for_acks};
-use tricord_storage::{self as storage, SeriesQuota, Store, ValidatedBatch, WalEntry, WriteCounts};
+use tricord_storage::{
+    self as storage, SeriesLimits, SeriesQuota, Store, ValidatedBatch, WalEntry, WriteCounts,
+};
 
 /// Estimated memory use of an in-flight write, as a multiple of its encoded size.
 const BATCH_MEMORY_FACTOR: u64 = 3;
@@ -66,7 +68,6 @@ pub(crate) struct ShardWriter {
 /// An admitted request: the state that its per-shard appends share on a blocking thread.
 struct WriteJob {
     replicas: Arc<ReplicaManager>,
-    memory: Arc<MemoryGuard>,
     tenant: Tenant,
     restore: pb::RestoreKind,
     /// The concurrency permit and memory reservation. They are held until all entries of the request are
@@ -155,6 +156,7 @@ impl ShardWriter {
         };
         let response = self.build_response(shards, results);
 
+        self.replicas.series_guard.measure_if_changed();
         let counts = response.shards.iter().filter_map(|result| result.counts.as_ref());
         self.memory.spans.record(counts.map(|counts| counts.spans).sum(), bytes);
         self.metrics.write_seconds.observe(started.elapsed().as_secs_f64());
@@ -260,10 +262,8 @@ impl ShardWriter {
             .ok_or_else(memory_limit_error)?;
         let admission = Arc::new((permit, reservation));
         let replicas = self.replicas.clone();
-        let memory = self.memory.clone();
         Ok(WriteJob {
             replicas,
-            memory,
             tenant,
             restore: pb::RestoreKind::None,
             admission,
@@ -310,6 +310,13 @@ impl WriteJob {
         !is_internal || self.tenant.is_archive()
     }
 
+    /// Returns whether a replica of the shard has no memory for more series of the tenant.
+    fn is_series_memory_full(&self, shard: ShardId) -> bool {
+        let has_replica =
+            |node| self.replicas.cluster.map().shard(shard).is_some_and(|config| config.has_replica(node));
+        self.replicas.series_guard.rejects(&self.tenant, has_replica)
+    }
+
     /// Validates one shard's part and appends it.
     fn start_write(&self, part: pb::ShardWrite, is_internal: bool) -> AppendOutcome {
         fair_scheduler::maybe_yield();
@@ -328,9 +335,6 @@ impl WriteJob {
             .map_err(|error| Error::new(ErrorKind::Invalid, format!("cannot decode the batch: {error}")))?;
         batch.origins = &part.origins;
 
-        if self.is_throttled(is_internal) && !batch.series.is_empty() && self.memory.has_too_many_series() {
-            return Err(memory_limit_error());
-        }
         if !batch.logs.is_empty() {
             self.replicas.check_logs_supported(&handle)?;
         }
@@ -339,10 +343,13 @@ impl WriteJob {
         }
 
         let store = &self.replicas.store;
-        let series = part.series.map(|quota| SeriesQuota { allowed: quota.allowed, remaining: quota.left });
+        let limits = SeriesLimits {
+            quota: part.series.map(|quota| SeriesQuota { allowed: quota.allowed, remaining: quota.left }),
+            is_memory_full: self.is_series_memory_full(shard),
+        };
         // Samples that are too old or too far in the future are detected with the wall clock.
         let validate =
-            || store.validate_with_quota(shard, &self.tenant, batch, series, is_internal, now_ms());
+            || store.validate_with_limits(shard, &self.tenant, batch, limits, is_internal, now_ms());
         self.append(&handle, epoch, validate)
     }
 

@@ -78,6 +78,8 @@ pub struct PeriodOutbox {
     max_label_sets: usize,
     /// The number of new label sets that fit in memory, for all tenants together.
     new_label_sets: u64,
+    /// The names of the tenants that get none of `new_label_sets`.
+    rejected_tenants: BTreeSet<String>,
     /// The periods that are not yet delivered to every destination shard.
     pub pending: Vec<PendingPeriod>,
     active: BTreeMap<Tenant, ActiveLabelSets>,
@@ -252,6 +254,7 @@ impl PeriodOutbox {
             interval_ms: config.interval.as_millis(),
             max_label_sets: config.max_label_sets,
             new_label_sets: u64::MAX,
+            rejected_tenants: BTreeSet::new(),
             pending: Vec::new(),
             active: BTreeMap::new(),
             period: 0,
@@ -259,11 +262,12 @@ impl PeriodOutbox {
         }
     }
 
-    /// Limits new label sets to those that fit in `bytes`. The limit is unchanged while counts are undelivered,
-    /// because a retry must assign them to the same series.
-    pub fn set_series_headroom(&mut self, bytes: u64) {
+    /// Limits new label sets to those that fit in `bytes`, and allows none for `rejected_tenants`. The limit is
+    /// unchanged while counts are undelivered, because a retry must assign them to the same series.
+    pub fn set_series_headroom(&mut self, bytes: u64, rejected_tenants: BTreeSet<String>) {
         if self.pending.is_empty() {
             self.new_label_sets = bytes / LABEL_SET_BYTES;
+            self.rejected_tenants = rejected_tenants;
         }
     }
 
@@ -338,11 +342,10 @@ impl PeriodOutbox {
         let parts = IdempotencyKeys { hashes, interval_ms: self.interval_ms };
 
         let active = self.active.entry(tenant.clone()).or_default();
-        let mut limits = LabelSetLimit {
-            period: self.period,
-            max_label_sets: self.max_label_sets,
-            new_label_sets: self.new_label_sets,
-        };
+        let new_label_sets =
+            if self.rejected_tenants.contains(tenant.as_str()) { 0 } else { self.new_label_sets };
+        let mut limits =
+            LabelSetLimit { period: self.period, max_label_sets: self.max_label_sets, new_label_sets };
 
         let no_calls = CallStats::default();
         let no_edge = EdgeStats::default();
@@ -364,7 +367,7 @@ impl PeriodOutbox {
             |key| service(key).into(),
             idle_hash.map(|_| (pending.len(), &no_edge)),
         );
-        self.new_label_sets = limits.new_label_sets;
+        self.new_label_sets -= new_label_sets - limits.new_label_sets;
 
         let sets_per_shard = (calls.len() + edges.len()).div_ceil(shard_count.max(1) as usize);
         let shard_resolver = ShardResolver::new(tenant.clone(), shard_count);

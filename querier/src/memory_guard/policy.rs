@@ -1,8 +1,5 @@
 //! Derives the limits for memtables and series from the resident memory of the process.
 
-use std::time::Duration;
-
-use tokio::time::Instant;
 use tricord_storage::MemoryUsage;
 
 /// The percentage of the process's memory limit at which writes stop. The working set of a flush comes on top.
@@ -19,11 +16,6 @@ const SLACK_DIVISOR: u64 = 32;
 const MIN_MEMTABLE_BYTES: u64 = 12 << 20;
 /// Series may always use the process's limit divided by this value.
 const MIN_SERIES_DIVISOR: u64 = 8;
-/// The percentage of the store's limit up to which series have headroom.
-const SERIES_HEADROOM_PERCENT: u64 = 70;
-/// How long samples are rejected before series may grow again. The node has evicted the idle series of its own
-/// shards by then. It cannot evict those of other primaries, which may have enough memory to keep them.
-const MAX_REJECTION_PERIOD: Duration = Duration::from_secs(140);
 
 /// The limits that follow from one measurement.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,28 +26,24 @@ pub(super) struct MemoryLimits {
     pub(super) is_near_ceiling: bool,
     /// Whether resident memory exceeds the ceiling.
     pub(super) is_above_ceiling: bool,
-    /// Whether series have grown too much since resident memory exceeded the ceiling.
-    pub(super) has_too_many_series: bool,
-    /// The memory that new series can use without blocking writes, in bytes.
-    pub(super) series_headroom_bytes: u64,
+    /// The memory that the process can spare for series, in bytes. It is unlimited below the ceiling.
+    pub(super) series_bytes: u64,
 }
 
 /// Computes [`MemoryLimits`] from consecutive measurements.
 pub(super) struct MemoryPolicy {
     process_limit: u64,
     store_limit: u64,
-    /// The lowest memory usage of series since resident memory was last below the ceiling, or since the last
-    /// rejection period expired.
+    /// The lowest memory usage of series since resident memory was last below the ceiling.
     series_baseline: u64,
-    rejecting_since: Option<Instant>,
 }
 
 impl MemoryPolicy {
     pub(super) fn new(process_limit: u64, store_limit: u64) -> Self {
-        Self { process_limit, store_limit, series_baseline: u64::MAX, rejecting_since: None }
+        Self { process_limit, store_limit, series_baseline: u64::MAX }
     }
 
-    pub(super) fn update(&mut self, resident_bytes: u64, usage: MemoryUsage, now: Instant) -> MemoryLimits {
+    pub(super) fn update(&mut self, resident_bytes: u64, usage: MemoryUsage) -> MemoryLimits {
         let MemoryUsage { memtable_bytes, series_bytes } = usage;
         let ceiling = self.process_limit / 100 * CEILING_PERCENT;
         let slack = self.process_limit / SLACK_DIVISOR;
@@ -67,29 +55,15 @@ impl MemoryPolicy {
         let by_store = self.store_limit.saturating_sub(series_bytes) / 100 * STORE_PERCENT;
 
         let is_above_ceiling = resident_bytes > ceiling;
-        let has_expired = self.rejecting_since.is_some_and(|since| now - since >= MAX_REJECTION_PERIOD);
-        self.series_baseline = if is_above_ceiling && !has_expired {
-            self.series_baseline.min(series_bytes)
-        } else {
-            series_bytes
-        };
-
+        self.series_baseline =
+            if is_above_ceiling { self.series_baseline.min(series_bytes) } else { series_bytes };
         let max_series_bytes = (self.series_baseline + slack).max(self.process_limit / MIN_SERIES_DIVISOR);
-        let has_too_many_series = series_bytes > max_series_bytes;
-        self.rejecting_since = has_too_many_series.then(|| self.rejecting_since.unwrap_or(now));
-
-        let series_target = (self.store_limit / 100 * SERIES_HEADROOM_PERCENT).min(if is_above_ceiling {
-            max_series_bytes
-        } else {
-            u64::MAX
-        });
 
         MemoryLimits {
             memtable_bytes: by_process.min(by_store).max(slack).max(MIN_MEMTABLE_BYTES),
             is_near_ceiling: resident_bytes > self.process_limit / 100 * NEAR_CEILING_PERCENT,
             is_above_ceiling,
-            has_too_many_series,
-            series_headroom_bytes: series_target.saturating_sub(series_bytes),
+            series_bytes: if is_above_ceiling { max_series_bytes } else { u64::MAX },
         }
     }
 }
@@ -107,7 +81,7 @@ mod tests {
     /// Takes sizes in MiB.
     fn update(policy: &mut MemoryPolicy, resident: u64, memtables: u64, series: u64) -> MemoryLimits {
         let usage = MemoryUsage { memtable_bytes: memtables * MIB, series_bytes: series * MIB };
-        policy.update(resident * MIB, usage, Instant::now())
+        policy.update(resident * MIB, usage)
     }
 
     #[test]
@@ -124,33 +98,11 @@ mod tests {
     #[test]
     fn series_stop_growing_only_above_the_ceiling() {
         let mut policy = new_policy();
-        let mut is_stopped = |resident, series| update(&mut policy, resident, 0, series).has_too_many_series;
-        assert!(!is_stopped(9000, 500), "series that were loaded at startup can be written");
-        assert!(!is_stopped(1500, 600));
-        assert!(!is_stopped(9000, 650));
-        assert!(is_stopped(9000, 651));
-        assert!(!is_stopped(9000, 10), "series were evicted");
-        assert!(!is_stopped(9000, 200) && is_stopped(9000, 201));
-    }
-
-    #[test]
-    fn series_headroom_ends_before_writes_are_blocked() {
-        let headroom =
-            |resident, series| update(&mut new_policy(), resident, 0, series).series_headroom_bytes / MIB;
-        assert_eq!((headroom(800, 60), headroom(800, 600)), (500, 0));
-        assert_eq!(headroom(9000, 300), 50, "series may grow only a little above the ceiling");
-    }
-
-    #[test]
-    fn rejection_ends_even_if_no_series_are_evicted() {
-        let (mut policy, start) = (new_policy(), Instant::now());
-        let mut is_stopped = |seconds, series: u64| {
-            let usage = MemoryUsage { memtable_bytes: 0, series_bytes: series * MIB };
-            policy.update(9000 * MIB, usage, start + Duration::from_secs(seconds)).has_too_many_series
-        };
-        assert!(!is_stopped(0, 500));
-        assert!(is_stopped(10, 551) && is_stopped(149, 551));
-        assert!(!is_stopped(150, 551) && !is_stopped(900, 601));
-        assert!(is_stopped(901, 602), "further growth is limited again");
+        let mut limit = |resident, series| update(&mut policy, resident, 0, series).series_bytes;
+        assert_eq!(limit(9000, 500), 550 * MIB, "series that were loaded at startup fit");
+        assert_eq!(limit(1500, 600), u64::MAX);
+        assert_eq!(limit(9000, 640), 650 * MIB);
+        assert_eq!(limit(9000, 700), 650 * MIB);
+        assert_eq!(limit(9000, 10), 200 * MIB, "series were evicted");
     }
 }

@@ -155,6 +155,7 @@ impl ReplicaManager {
             return;
         };
 
+        self.series_guard.record_follower(peer.node, response.series_rejection.as_ref());
         for ack in &response.shards {
             if let Some(handle) = self.shard(ShardId(ack.shard)) {
                 self.with_machine(&handle, |machine, now_ms| {
@@ -208,7 +209,11 @@ impl ReplicaManager {
             .iter()
             .map(|shard| self.handle_shard_heartbeat(from, shard, ack_sent_ms))
             .collect();
-        Ok(pb::BeaconResponse { shards, session: self.session })
+        Ok(pb::BeaconResponse {
+            shards,
+            session: self.session,
+            series_rejection: self.series_guard.rejection(),
+        })
     }
 
     fn handle_shard_heartbeat(

@@ -1,8 +1,8 @@
 //! Evicts idle series when there are no writes. Normally, evictions are appended to the WAL as part of a
 //! write.
 //!
-//! A shard may receive no writes, or writes may be rejected because memory is exhausted. Without this task, a
-//! burst of new series could block all writes indefinitely.
+//! A shard may receive no writes, or only new series that are rejected because memory is low. Without this task, a
+//! burst of new series could keep that memory indefinitely.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -34,7 +34,8 @@ impl WriteJob {
 
         let batch = BatchView::read(body)
             .map_err(|error| Error::new(ErrorKind::Invalid, format!("cannot decode the batch: {error}")))?;
-        if !batch.series.is_empty() && self.memory.has_too_many_series() {
+        // A restore must not lose samples, so it waits until idle series are evicted.
+        if !batch.series.is_empty() && self.is_series_memory_full(shard) {
             return Err(memory_limit_error());
         }
 

@@ -37,7 +37,8 @@ pub struct StoreConfig {
     pub has_size_limit: bool,
     /// Determines when the WAL is synced to disk.
     pub fsync: FsyncMode,
-    /// The memory limit for unflushed data, in bytes. Writes are rejected above it.
+    /// The memory limit for series and unflushed data, in bytes. Writes are rejected above it, but unflushed data
+    /// may always use a quarter. The caller limits the series with [`SeriesLimits`].
     pub memory_limit_bytes: u64,
     /// The window length in milliseconds. It cannot change after the data directory is created.
     pub window_ms: i64,
@@ -181,6 +182,15 @@ pub struct SeriesQuota {
     pub allowed: u64,
     /// The number of new series that the shard may still accept.
     pub remaining: u64,
+}
+
+/// The limits on the new series of a batch. They do not affect existing series.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct SeriesLimits {
+    /// The tenant's quota, if it has one.
+    pub quota: Option<SeriesQuota>,
+    /// Whether a replica of the shard has no memory for more series of the tenant.
+    pub is_memory_full: bool,
 }
 
 impl WriteCounts {

@@ -18,6 +18,9 @@ pub enum Error {
         /// Bytes allowed.
         limit: u64,
     },
+    /// A batch of old samples has new series, which must wait until idle series are evicted.
+    #[error("a data node has no memory for the new series of a backfill; retry later or raise memory_limit")]
+    BackfillOverloaded,
     /// A query exceeds a read limit.
     #[error(
         "the query reads more than {limit} {resource}; narrow its selectors or its time range, or raise \
@@ -154,7 +157,7 @@ impl Error {
     #[must_use]
     pub fn kind(&self) -> ErrorKind {
         match self {
-            Self::Overloaded { .. } => ErrorKind::Overloaded,
+            Self::Overloaded { .. } | Self::BackfillOverloaded => ErrorKind::Overloaded,
             Self::QueryLimit { .. }
             | Self::PartitionTooLarge
             | Self::ColdReadLimit { .. }
@@ -209,7 +212,7 @@ impl From<CodecError> for Error {
 impl From<Error> for tricord_wire::Error {
     fn from(error: Error) -> Self {
         let mut wire_error = Self::new(error.kind(), error.to_string());
-        if matches!(error, Error::Overloaded { .. }) {
+        if error.kind() == ErrorKind::Overloaded {
             wire_error.retry_after = Some(std::time::Duration::from_secs(1));
         }
         wire_error

@@ -10,7 +10,7 @@ use std::ops::RangeInclusive;
 
 use tricord_model::{Tenant, format_timestamp};
 
-use crate::{SeriesQuota, WriteCounts};
+use crate::{SeriesLimits, WriteCounts};
 pub(crate) use dedup::{DedupWindow, TenantDedupWindow};
 pub use dedup::{RETRY_PERIOD_MS, RetryHashes};
 
@@ -31,8 +31,7 @@ pub(crate) struct ValidationRules {
     pub(crate) now_ms: i64,
     /// Whether span metrics are derived from the batch's spans.
     pub(crate) counts_spans: bool,
-    /// The tenant's series quota, if it has one.
-    pub(crate) series_quota: Option<SeriesQuota>,
+    pub(crate) series_limits: SeriesLimits,
     /// Whether the cluster itself generated the batch.
     pub(crate) is_internal: bool,
 }
@@ -146,7 +145,7 @@ mod tests {
             now_ms in prop_oneof![any::<i64>(), 0i64..1 << 42],
             near in -3i64..4,
         ) {
-            let rules = ValidationRules { retention_ms, max_future_ms, now_ms, counts_spans: false, series_quota: None, is_internal: false };
+            let rules = ValidationRules { retention_ms, max_future_ms, now_ms, counts_spans: false, series_limits: SeriesLimits::default(), is_internal: false };
             let horizon = now_ms.saturating_sub(retention_ms.unwrap_or(0));
             let edges = [0, MAX_TIME_MS, -MAX_TIME_MS, now_ms.saturating_add(max_future_ms), horizon, i64::MIN, i64::MAX];
             for edge in edges {

@@ -63,8 +63,8 @@ mod tests;
 pub use crate::catalog::resource_labels;
 pub use crate::cold::{BucketFile, ColdBackupOptions, ColdBucket, ColdReads, shard_directory};
 pub use crate::config::{
-    ClassStats, CleanupReport, CompactionReport, FlushReport, FsyncMode, ReplayProgress, SeriesQuota,
-    StoreConfig, StoreStats, ValidatedBatch, WalEntry, WalPosition, WriteCounts,
+    ClassStats, CleanupReport, CompactionReport, FlushReport, FsyncMode, ReplayProgress, SeriesLimits,
+    SeriesQuota, StoreConfig, StoreStats, ValidatedBatch, WalEntry, WalPosition, WriteCounts,
 };
 pub use crate::error::{BucketError, Error};
 pub use crate::expiry::{ExpiryAges, ExpiryDecision, ExpiryTarget};

@@ -182,7 +182,7 @@ impl StoreCore {
     }
 
     pub(crate) fn apply_to(&self, handle: &ShardHandle, entry: &WalEntry) -> Result<(), Error> {
-        let (applied, bytes) = {
+        let applied = {
             let mut shard = handle.state.write();
             shard.check_not_fenced()?;
             let applied = match shard.apply(entry) {
@@ -194,10 +194,10 @@ impl StoreCore {
                     return Err(error);
                 }
             };
-            (applied, shard.bytes() as u64)
+            handle.record_memory_usage(&shard);
+            applied
         };
 
-        handle.set_memory_bytes(bytes);
         for (counter, count) in self.applied_records.iter().zip(applied.records.iter()) {
             counter.fetch_add(count, Ordering::Relaxed);
         }
@@ -209,7 +209,7 @@ impl StoreCore {
     pub(crate) fn spill(&self, handle: &ShardHandle) -> Result<(), Error> {
         let mut shard = handle.state.write();
         let spilled = shard.spill(&self.config.dir);
-        handle.set_memory_bytes(shard.bytes() as u64);
+        handle.record_memory_usage(&shard);
         spilled
     }
 

@@ -123,6 +123,14 @@ impl SeriesRegistry {
         tenants.filter(|(_, series)| *series > 0)
     }
 
+    /// Returns the tenants that have active series, with the estimated memory usage of those series in bytes.
+    pub(crate) fn bytes_by_tenant(&self) -> impl Iterator<Item = (&Tenant, usize)> {
+        let active = self.tenants.iter().filter(|tenant| !tenant.by_fingerprint.is_empty());
+        active.map(|tenant| {
+            (&tenant.name, tenant.by_fingerprint.len() * SERIES_OVERHEAD_BYTES + tenant.postings().bytes())
+        })
+    }
+
     /// Returns the name for a tenant number.
     pub(crate) fn tenant_name(&self, tenant: u32) -> Option<&Tenant> {
         self.tenants.get(tenant as usize).map(|tenant| &tenant.name)

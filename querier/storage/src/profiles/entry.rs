@@ -30,7 +30,7 @@ pub(crate) fn validate<'a, 't>(
     }
 
     let mut limiter =
-        rules.series_quota.map(|quota| SeriesLimiter::new(tables, context.tenant, quota.allowed));
+        rules.series_limits.quota.map(|quota| SeriesLimiter::new(tables, context.tenant, quota.allowed));
     let mut accepted_hashes: HashSet<u64> = HashSet::new();
     for encoded in std::mem::take(&mut batch.profiles) {
         let mut chunk = ProfileChunk::decode(encoded)

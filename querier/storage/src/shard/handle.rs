@@ -92,6 +92,11 @@ impl ShardRegistry {
         self.list.read().handles.iter().map(|handle| handle.memory_bytes()).sum()
     }
 
+    /// Returns the part of [`Self::memory_bytes`] that a flush does not free.
+    pub(crate) fn series_bytes(&self) -> u64 {
+        self.list.read().handles.iter().map(|handle| handle.series_bytes.load(Ordering::Relaxed)).sum()
+    }
+
     /// Inserts a shard, replacing any shard with the same ID.
     pub(crate) fn insert(&self, handle: Arc<ShardHandle>) {
         self.update(|shards| _ = shards.insert(handle.id, handle));
@@ -146,6 +151,8 @@ pub(crate) struct ShardHandle {
     /// The shard's memory usage as last measured. It is cached so that summing all shards takes no shard
     /// lock.
     memory_bytes: AtomicU64,
+    /// The part of `memory_bytes` that is not in memtables.
+    series_bytes: AtomicU64,
     /// A lagging replica needs the WAL entries after this one. `u64::MAX` means that no replica is lagging.
     retain_wal_after: AtomicU64,
     /// The shard's base as recorded in the ledger.
@@ -181,6 +188,7 @@ impl ShardHandle {
             pending_replay,
             replay_result,
             memory_bytes,
+            series_bytes: AtomicU64::new(0),
             retain_wal_after,
             ledger_base,
             scan_throttle: Mutex::default(),
@@ -205,7 +213,7 @@ impl ShardHandle {
     }
 
     pub(crate) fn update_memory_usage(&self) {
-        self.set_memory_bytes(self.state.read().bytes() as u64);
+        self.record_memory_usage(&self.state.read());
     }
 
     /// Retains the WAL entries after `after` for a lagging replica. `None` releases them.
@@ -218,7 +226,10 @@ impl ShardHandle {
         self.memory_bytes.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn set_memory_bytes(&self, bytes: u64) {
-        self.memory_bytes.store(bytes, Ordering::Relaxed);
+    /// Like [`ShardHandle::update_memory_usage`], for a caller that holds the shard's lock.
+    pub(crate) fn record_memory_usage(&self, shard: &Shard) {
+        let bytes = shard.bytes();
+        self.memory_bytes.store(bytes as u64, Ordering::Relaxed);
+        self.series_bytes.store(bytes.saturating_sub(shard.memtable_bytes) as u64, Ordering::Relaxed);
     }
 }

@@ -34,7 +34,7 @@ impl ShardHandle {
 
         let mut shard = self.state.write();
         shard.refresh_segment_bytes();
-        self.set_memory_bytes(shard.bytes() as u64);
+        self.record_memory_usage(&shard);
         result
     }
 }

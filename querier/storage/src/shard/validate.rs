@@ -7,7 +7,7 @@ mod series;
 use tricord_model::downsampling::DownsamplingCutoff;
 use tricord_model::{BatchView, Labels, MetricMetadata, Origin, Tenant};
 
-use self::series::{is_fully_accepted, reject_over_quota};
+use self::series::{is_backfill_of_new_series, is_fully_accepted, reject_new_series};
 use super::Shard;
 use super::memtable::HeadWindow;
 use super::payload::{NonSeriesSections, PayloadWriter};
@@ -15,7 +15,7 @@ use crate::config::QUOTAS_PER_SHARD;
 use crate::ingest::{MAX_REASONS, ValidationContext, ValidationRules};
 use crate::metrics::origins::OriginRange;
 use crate::traces::{self, EntryMetadata};
-use crate::{Error, ValidatedBatch, WriteCounts, logs, profiles};
+use crate::{Error, SeriesLimits, ValidatedBatch, WriteCounts, logs, profiles};
 
 const MAX_EVICTIONS_PER_ENTRY: usize = 1000;
 /// The maximum number of metric families with metadata per shard and tenant. Metadata for further families
@@ -39,7 +39,7 @@ impl Shard {
     ///
     /// # Errors
     /// [`Error::Invalid`] if the batch is inconsistent; [`Error::UnknownSeries`] if it omits the labels of a
-    /// series that the shard does not have. The shard is unchanged in both cases.
+    /// series that the shard does not have; [`Error::BackfillOverloaded`]. The shard is unchanged in all cases.
     pub(crate) fn validate(
         &mut self,
         tenant: &Tenant,
@@ -54,12 +54,19 @@ impl Shard {
         let mut series = std::mem::take(&mut batch.series);
         let metadata = std::mem::take(&mut batch.metadata);
         let tenant_number = self.registry.intern_tenant(tenant);
-        let series_limit = rules.series_quota.map(|quota| {
-            (self.registry.active_series_count(tenant_number).saturating_add(quota.remaining), quota)
-        });
+        let SeriesLimits { quota, is_memory_full } = rules.series_limits;
+        let max_series = match quota {
+            _ if is_memory_full => 0,
+            Some(quota) => self.registry.active_series_count(tenant_number).saturating_add(quota.remaining),
+            None => u64::MAX,
+        };
 
         let retained_range = rules.accepted_range();
         let lookups = self.look_up_series(tenant_number, &series, &retained_range)?;
+        if is_memory_full && is_backfill_of_new_series(&series, &lookups, rules.now_ms) {
+            return Err(Error::BackfillOverloaded);
+        }
+
         // Whether a sample before a downsampling cutoff is accepted depends on its labels, so it takes the slow
         // path.
         let raw_from_ms =
@@ -119,12 +126,13 @@ impl Shard {
                 }
                 _ => {
                     let rejected_before = counts.rejected_samples;
-                    match series_limit.filter(|(series_limit, _)| {
-                        matches!(lookup, SeriesLookup::New(_))
-                            && self.registry.active_series_count(tenant_number) >= *series_limit
-                    }) {
-                        Some((_, quota)) => reject_over_quota(tenant, view, &lookup, quota, &mut counts),
-                        None => self.validate_series(
+                    match lookup {
+                        SeriesLookup::New(labels)
+                            if self.registry.active_series_count(tenant_number) >= max_series =>
+                        {
+                            reject_new_series(tenant, view, &labels, rules.series_limits, &mut counts);
+                        }
+                        lookup => self.validate_series(
                             tenant_number,
                             view,
                             lookup,

@@ -1,5 +1,6 @@
 //! The store's API for the data node's memory guard: reports memory usage and frees memtables on demand.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
 
 use crate::config::FlushReport;
@@ -27,6 +28,29 @@ impl Store {
             usage.series_bytes += shard.bytes().saturating_sub(shard.memtable_bytes) as u64;
         }
         usage
+    }
+
+    /// Returns the part of [`Store::memory`] that a flush does not free. It locks no shard.
+    #[must_use]
+    pub fn series_bytes(&self) -> u64 {
+        self.core.shards.series_bytes()
+    }
+
+    /// Returns the estimated memory usage of the active series in bytes, by tenant name. The series of an archive
+    /// count as its owner's. It locks each shard.
+    #[must_use]
+    pub fn series_bytes_by_tenant(&self) -> BTreeMap<String, u64> {
+        let mut totals: BTreeMap<String, u64> = BTreeMap::new();
+        for handle in self.core.shards.all() {
+            let shard = handle.state.read();
+            for (tenant, bytes) in shard.registry.bytes_by_tenant() {
+                match totals.get_mut(tenant.owner_name()) {
+                    Some(total) => *total += bytes as u64,
+                    None => _ = totals.insert(tenant.owner_name().to_owned(), bytes as u64),
+                }
+            }
+        }
+        totals
     }
 
     /// Sets whether the process is short of memory, in which case idle series are evicted sooner.

@@ -7,7 +7,10 @@ use tricord_model::{BatchView, DeletionSpec, ShardId, Tenant};
 use crate::ingest::ValidationRules;
 use crate::store::Store;
 use crate::tombstone::{self, TombstoneKind};
-use crate::{Error, SeriesQuota, StoreConfig, ValidatedBatch};
+use crate::{Error, SeriesLimits, StoreConfig, ValidatedBatch};
+
+/// Unflushed data may always use the memory limit divided by this value, however much the series use.
+const MIN_UNFLUSHED_DIVISOR: u64 = 4;
 
 impl Store {
     /// Validates a batch on the primary. Rejects data that is too old, too far in the future or malformed,
@@ -26,20 +29,20 @@ impl Store {
         batch: BatchView<'_>,
         now_ms: i64,
     ) -> Result<ValidatedBatch, Error> {
-        self.validate_with_quota(shard, tenant, batch, None, false, now_ms)
+        self.validate_with_limits(shard, tenant, batch, SeriesLimits::default(), false, now_ms)
     }
 
-    /// Like [`Store::validate`], but enforces an optional series quota. `is_internal` marks data that the
+    /// Like [`Store::validate`], but limits new series. `is_internal` marks data that the
     /// cluster generated.
     ///
     /// # Errors
-    /// Same as [`Store::validate`].
-    pub fn validate_with_quota(
+    /// Same as [`Store::validate`], and [`Error::BackfillOverloaded`], in which case nothing is changed.
+    pub fn validate_with_limits(
         &self,
         shard: ShardId,
         tenant: &Tenant,
         batch: BatchView<'_>,
-        series_quota: Option<SeriesQuota>,
+        series_limits: SeriesLimits,
         is_internal: bool,
         now_ms: i64,
     ) -> Result<ValidatedBatch, Error> {
@@ -71,7 +74,7 @@ impl Store {
                 max_future_ms: future_ms,
                 now_ms,
                 counts_spans,
-                series_quota,
+                series_limits,
                 is_internal,
             },
             &retention.downsampling().cutoffs(tenant, now_ms),
@@ -84,11 +87,11 @@ impl Store {
         self.core.shards.find(shard).is_some_and(|handle| handle.state.is_locked())
     }
 
-    /// Fails at the memory limit, and after a failure of the WAL.
+    /// Fails if a flush must free memory first, and after a failure of the WAL.
     pub(super) fn check_accepts_batches(&self) -> Result<(), Error> {
         let limit = self.core.config.memory_limit_bytes;
         let used = self.core.memory();
-        if used > limit {
+        if used > limit && used.saturating_sub(self.series_bytes()) > limit / MIN_UNFLUSHED_DIVISOR {
             return Err(Error::Overloaded { used, limit });
         }
         self.core.wal()?.failure().map_or(Ok(()), Err)

@@ -16,7 +16,7 @@ use crate::manifest::{WINDOWS_PER_DAY, day_len_ms, day_start};
 use crate::shard::Shard;
 use crate::tombstone::sampling::SamplingDecision;
 use crate::tombstone::{self, Tombstone, TombstoneKind};
-use crate::{Error, Store, ValidatedBatch, WriteCounts};
+use crate::{Error, SeriesLimits, Store, ValidatedBatch, WriteCounts};
 
 /// The state of a shard that every shard of the new cluster needs. The payloads are for
 /// [`Store::validate_restored_entry`].
@@ -146,7 +146,7 @@ impl Store {
             max_future_ms: i64::MAX,
             now_ms,
             counts_spans: is_uncounted && self.core.config.count_spans,
-            series_quota: None,
+            series_limits: SeriesLimits::default(),
             is_internal: false,
         };
 

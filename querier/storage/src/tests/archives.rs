@@ -63,7 +63,10 @@ fn internal_spans_are_not_client_data() {
 
     let encoded = Batch { spans: vec![span(1, 1, T0 + 10)], ..Batch::default() }.encode();
     let view = BatchView::read(&encoded).unwrap();
-    let payload = store.validate_with_quota(shard, &archive, view, None, true, NOW_MS).unwrap().payload;
+    let payload = store
+        .validate_with_limits(shard, &archive, view, SeriesLimits::default(), true, NOW_MS)
+        .unwrap()
+        .payload;
     let entry = WalEntry { shard, seq: Seq(1), epoch: Epoch(1), payload };
     store.append(vec![entry]).blocking_recv().unwrap().unwrap();
     assert!(!store.has_client_data(shard));

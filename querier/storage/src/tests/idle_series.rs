@@ -76,27 +76,38 @@ fn low_memory_evicts_flushed_series_sooner() {
     assert_eq!(after(300_000), 1);
 }
 
-/// The primary evicts idle series even if they fill memory and all writes are rejected.
+/// Series above the memory limit do not block existing series, and the primary evicts them without any write.
 #[test]
-fn eviction_frees_memory_while_writes_are_rejected() {
-    let node = TestNode::with_config(|config| config.memory_limit_bytes = 1 << 20);
-    let try_write = |first: u32, now_ms: i64| {
-        let all = (first..first + 100).map(|n| series("a", n, &[(T0, 1.0)])).collect();
-        validate(node.store(), ShardId(0), &Tenant::default(), &batch(all), now_ms)
-    };
+fn full_memory_rejects_only_new_series_until_eviction() {
+    const LIMIT: u64 = 1 << 20;
+    let node = TestNode::with_config(|config| config.memory_limit_bytes = LIMIT);
     let mut next = 0;
-    let is_full = |next: u32, now_ms: i64| matches!(try_write(next, now_ms), Err(Error::Overloaded { .. }));
-    while !is_full(next, NOW_MS) {
-        while !is_full(next + 100, NOW_MS) {
-            next += 200;
-            let all = (next..next + 100).map(|n| series("a", n, &[(T0, 1.0)])).collect();
-            node.write(0, batch(all));
-        }
+    while node.store().series_bytes() <= LIMIT {
+        node.write(0, batch((next..next + 100).map(|n| series("a", n, &[(T0, 1.0)])).collect()));
         node.store().flush().unwrap();
+        next += 100;
     }
+    assert!(node.store().series_bytes_by_tenant()[Tenant::DEFAULT] > LIMIT / 10 * 9);
+
+    let try_write = |numbers: &[u32], t_ms: i64| {
+        let encoded = batch(numbers.iter().map(|n| series("a", *n, &[(t_ms, 1.0)])).collect()).encode();
+        let view = BatchView::read(&encoded).unwrap();
+        let limits = SeriesLimits { quota: None, is_memory_full: true };
+        let validated =
+            node.store().validate_with_limits(ShardId(0), &Tenant::default(), view, limits, false, NOW_MS);
+        validated.map(|validated| validated.counts)
+    };
+    let counts = try_write(&[0, next], NOW_MS).unwrap();
+    assert_eq!((counts.samples, counts.rejected_samples, counts.over_series_limit), (1, 1, 1));
+    assert!(counts.reasons[0].contains("no memory for more series of tenant default"), "{counts:?}");
+
+    let old_ms = NOW_MS - 2 * 60 * 60_000;
+    assert_eq!(try_write(&[0], old_ms).unwrap().samples, 1);
+    let error = tricord_wire::Error::from(try_write(&[0, next], old_ms).unwrap_err());
+    assert!(error.retryable(), "a backfill waits instead of losing samples: {error}");
+
     let later = NOW_MS + 10 * 60_000;
     node.store().maintain(later).unwrap();
-    assert!(is_full(next, later), "writes are rejected until series are evicted");
     let shard = ShardId(0);
     loop {
         let validated = node.store().validate_eviction(shard, later).unwrap();
@@ -107,6 +118,6 @@ fn eviction_frees_memory_while_writes_are_rejected() {
         let entry = WalEntry { shard, seq, epoch: Epoch(1), payload: validated.payload };
         node.store().append(vec![entry]).blocking_recv().unwrap().unwrap();
     }
-    assert!(!is_full(next, later), "{} bytes are in use", node.store().memory());
+    assert!(node.store().memory() < LIMIT / 2, "{} bytes are in use", node.store().memory());
     assert!(node.select(&[]).len() >= 100, "evicted series are still readable");
 }

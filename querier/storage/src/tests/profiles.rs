@@ -85,8 +85,9 @@ impl TestNode {
         store.store_epoch(SHARD, Epoch(1))?;
         chunks.iter().for_each(|chunk| batch.push_profile_chunk(chunk));
         let batch = batch.finish();
+        let limits = SeriesLimits { quota, is_memory_full: false };
         let validated =
-            store.validate_with_quota(SHARD, tenant, BatchView::read(&batch)?, quota, false, LATER_MS)?;
+            store.validate_with_limits(SHARD, tenant, BatchView::read(&batch)?, limits, false, LATER_MS)?;
         if !validated.is_empty {
             let seq = store.position(SHARD).seq.next();
             let entry = WalEntry { shard: SHARD, seq, epoch: Epoch(1), payload: validated.payload };

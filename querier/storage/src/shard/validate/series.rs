@@ -9,11 +9,14 @@ use tricord_model::{
 };
 
 use super::SeriesLookup;
-use crate::ingest::{ValidationRules, add_rejection_reason};
+use crate::ingest::{MAX_REASONS, ValidationRules, add_rejection_reason};
 use crate::metrics::delta::{self, DeltaOutcome};
 use crate::shard::Shard;
 use crate::shard::payload::{PayloadSeries, PayloadWriter};
-use crate::{Error, SeriesQuota, WriteCounts};
+use crate::{Error, SeriesLimits, SeriesQuota, WriteCounts};
+
+/// A batch belongs to a backfill if all of its samples are older than this.
+const MIN_BACKFILL_AGE_MS: i64 = 60 * 60_000;
 
 impl Shard {
     /// Looks up all series of a batch, and decodes and validates the labels of new series.
@@ -319,27 +322,51 @@ fn reject_unlabeled_series(view: &SeriesView<'_>, rules: ValidationRules, counts
     }
 }
 
-/// Rejects a new series that would exceed the tenant's series limit. Existing series are not affected.
-pub(super) fn reject_over_quota(
+/// Returns whether a batch has only old samples, and some of them belong to a new series. Its sender can wait for
+/// memory, because that delays no current samples, and the earlier series of a backfill are evicted soon.
+pub(super) fn is_backfill_of_new_series(
+    series: &[SeriesView<'_>],
+    lookups: &[SeriesLookup],
+    now_ms: i64,
+) -> bool {
+    let before_ms = now_ms.saturating_sub(MIN_BACKFILL_AGE_MS);
+    let is_old = series.iter().all(|view| view.samples().iter().all(|sample| sample.t_ms < before_ms));
+
+    is_old
+        && series
+            .iter()
+            .zip(lookups)
+            .any(|(view, lookup)| matches!(lookup, SeriesLookup::New(_)) && !view.samples().is_empty())
+}
+
+/// Rejects a new series that would exceed the tenant's quota or the memory of a replica. The rejection is permanent,
+/// because a sender that retries would also hold back its existing series.
+pub(super) fn reject_new_series(
     tenant: &Tenant,
     view: &SeriesView<'_>,
-    lookup: &SeriesLookup,
-    quota: SeriesQuota,
+    labels: &Labels,
+    limits: SeriesLimits,
     counts: &mut WriteCounts,
 ) {
     let samples = view.samples().len() as u64;
     counts.rejected_samples += samples;
     counts.over_series_limit += samples;
     counts.rejected_exemplars += view.exemplars().len() as u64;
-
-    if let SeriesLookup::New(labels) = lookup {
-        let allowed = quota.allowed;
-        let reason = format!(
-            "new series rejected because tenant {tenant} is at its limit of {allowed} active series; \
-             raise it with `tricord tenant limits {tenant} --max-series N` or reduce label cardinality"
-        );
-        add_rejection_reason(counts, labels, &reason);
+    if counts.reasons.len() >= MAX_REASONS {
+        return;
     }
+
+    counts.reasons.push(match limits.quota {
+        Some(SeriesQuota { allowed, .. }) if !limits.is_memory_full => format!(
+            "{labels}: new series rejected because tenant {tenant} is at its limit of {allowed} active series; \
+             raise it with `tricord tenant limits {tenant} --max-series N` or reduce label cardinality"
+        ),
+        // The labels of a flood are often long, and the ingester truncates long reasons.
+        _ => format!(
+            "new series rejected because a data node has no memory for more series of tenant {tenant}; \
+             reduce label cardinality or raise memory_limit: {labels}"
+        ),
+    });
 }
 
 /// Returns whether the next entry must include the labels of a series, given the epoch in which they were
