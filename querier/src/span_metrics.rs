@@ -114,7 +114,10 @@ async fn run_generator(
 
         if ends_period {
             period_start = now;
-            service.writer.end_span_periods(generator.periods_to_end(&service.replicas)).await;
+            let replicas = Arc::clone(&service.replicas);
+            let periods;
+            (periods, generator) = blocking(move || (generator.periods_to_end(&replicas), generator)).await;
+            service.writer.end_span_periods(periods).await;
         }
 
         let (headroom_bytes, rejected_tenants) = service.replicas.series_guard.headroom();

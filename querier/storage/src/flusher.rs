@@ -141,7 +141,7 @@ impl Flusher {
                     let uncommitted = window
                         .sealed
                         .iter()
-                        .filter(|memtable| memtable.last_modified_seq() > shard.committed)
+                        .filter(|memtable| memtable.last_modified_seq() > shard.committed.get())
                         .count();
                     batch.report.uncommitted += uncommitted as u64;
                     sealed_windows.insert(*window_ms);

@@ -9,6 +9,7 @@
 mod apply;
 mod changes;
 pub(crate) mod checkpoint;
+mod commit_position;
 mod delete;
 pub(crate) mod flushed_tenants;
 pub(crate) mod handle;
@@ -26,6 +27,8 @@ mod validate;
 
 use std::collections::BTreeMap;
 use std::ops::Range;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use parking_lot::Mutex;
 use tricord_model::{Epoch, MetricMetadata, Sample, Seq, ShardId, Tenant};
@@ -44,6 +47,7 @@ use crate::traces::SpanMetricsBacklog;
 use crate::{Error, WalPosition};
 use changes::ChangeTracker;
 use checkpoint::CheckpointTracker;
+use commit_position::CommitPosition;
 use memtable::HeadWindow;
 pub(crate) use pending::PendingRow;
 use pending::PendingRows;
@@ -75,8 +79,8 @@ pub(crate) struct Shard {
     pub(crate) is_new: bool,
     /// The position of the last applied entry.
     pub(crate) applied: WalPosition,
-    /// The last entry known to be committed.
-    pub(crate) committed: Seq,
+    /// The last entry known to be committed. The shard's handle shares it.
+    pub(crate) committed: CommitPosition,
     /// The highest epoch seen.
     pub(crate) epoch: Epoch,
     /// The last WAL entry that is no longer needed to rebuild this shard. Replay starts after it.
@@ -97,6 +101,8 @@ pub(crate) struct Shard {
     /// The error that fenced the shard, such as an entry that could not be applied. A fenced shard rejects
     /// reads and writes.
     pub(crate) corruption: Option<Error>,
+    /// Whether `corruption` has ever been set. The shard's handle shares it.
+    pub(crate) was_fenced: Arc<AtomicBool>,
     /// The time of the last scan for idle series.
     pub(crate) last_idle_scan_ms: Option<i64>,
     /// The changes that the next checkpoint must cover.
@@ -121,7 +127,14 @@ pub(crate) struct ApplyStats {
 impl Shard {
     /// Creates an empty shard whose WAL entries start after `base`.
     pub(crate) fn new(id: ShardId, base: WalPosition, epoch: Epoch, window_len_ms: i64) -> Self {
-        Self { id, base, applied: base, committed: base.seq, epoch, window_len_ms, ..Self::default() }
+        let committed = CommitPosition::new(base.seq);
+        Self { id, base, applied: base, committed, epoch, window_len_ms, ..Self::default() }
+    }
+
+    /// Makes the shard reject reads and writes with `error`.
+    pub(crate) fn fence(&mut self, error: Error) {
+        self.corruption = Some(error);
+        self.was_fenced.store(true, Ordering::Release);
     }
 
     /// Returns the error that fenced the shard, if it is fenced.
@@ -214,8 +227,8 @@ impl Shard {
 
     /// Marks the entries up to `seq` as committed.
     pub(crate) fn commit(&mut self, seq: Seq) {
-        self.committed = self.committed.max(seq);
-        self.registry.totals.discard_replaced(self.committed);
+        self.committed.advance(seq);
+        self.registry.totals.discard_replaced(self.committed.get());
     }
 
     /// Seals the open memtables of the selected windows. Empty memtables are left unchanged.

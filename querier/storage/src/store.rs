@@ -158,10 +158,10 @@ impl Store {
         self.core.wal.get().map(|wal| wal.position(shard)).unwrap_or_default()
     }
 
-    /// Returns the last entry that is known to be committed.
+    /// Returns the last entry that is known to be committed. Never waits for the shard's lock.
     #[must_use]
     pub fn committed(&self, shard: ShardId) -> Seq {
-        self.core.shards.find(shard).map_or(Seq(0), |handle| handle.state.read().committed)
+        self.core.shards.find(shard).map_or(Seq(0), |handle| handle.committed.get())
     }
 
     /// Returns the highest epoch seen.
@@ -200,10 +200,14 @@ impl Store {
         }
     }
 
-    /// Marks the entries up to `seq` as committed, which allows flushing them.
+    /// Marks the entries up to `seq` as committed, which allows flushing them. Never waits for the shard's lock.
     pub fn commit(&self, shard: ShardId, seq: Seq) {
-        if let Some(handle) = self.core.shards.find(shard) {
-            handle.state.write().commit(seq);
+        let Some(handle) = self.core.shards.find(shard) else { return };
+        handle.committed.advance(seq);
+
+        // Free the running totals that these entries replaced. If the shard is busy, its next entry frees them.
+        if let Some(mut state) = handle.state.try_write() {
+            state.commit(seq);
         }
     }
 
@@ -234,10 +238,8 @@ impl Store {
     pub fn truncate(&self, shard: ShardId, after: Seq) -> Result<(), Error> {
         let _flush_guard = self.core.locks.flush();
         let handle = self.core.handle(shard)?;
-        let (committed, epoch) = {
-            let state = handle.state.read();
-            (state.committed, state.epoch)
-        };
+        let committed = handle.committed.get();
+        let epoch = handle.state.read().epoch;
         if after < committed {
             return Err(Error::Invalid(format!(
                 "cannot truncate committed entry {committed} of shard {shard}"
@@ -404,11 +406,10 @@ impl Store {
         )
     }
 
-    /// Returns the known corruption of a shard, if any.
+    /// Returns the known corruption of a shard, if any. Does not wait for the lock of an intact shard.
     #[must_use]
     pub fn corruption(&self, shard: ShardId) -> Option<Error> {
-        let fence_error =
-            self.core.shards.find(shard).and_then(|handle| handle.state.read().corruption.clone());
+        let fence_error = self.core.shards.find(shard).and_then(|handle| handle.fence_error());
         fence_error.or_else(|| self.core.corruptions.shard_error(shard))
     }
 

@@ -190,7 +190,7 @@ impl StoreCore {
                 Err(error) => {
                     tracing::error!(%error, "cannot apply WAL entry; the shard is fenced until it is resynced from another \
                          replica");
-                    shard.corruption = Some(error.clone());
+                    shard.fence(error.clone());
                     return Err(error);
                 }
             };
@@ -278,7 +278,7 @@ impl StoreCore {
         }
 
         let mut entries = shard.expiry.iter().chain(&shard.previous_expiry);
-        let committed = entries.find(|entry| entry.seq <= shard.committed);
+        let committed = entries.find(|entry| entry.seq <= shard.committed.get());
         committed.cloned().unwrap_or_else(|| ExpiryEntry { seq: Seq(0), decision: Arc::default() })
     }
 

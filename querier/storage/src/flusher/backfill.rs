@@ -85,7 +85,7 @@ pub(super) fn prepare_flush(
     let mut remaining_seqs: Vec<Seq> = Vec::new();
     for (window_ms, window) in shard.windows.range(range) {
         let committed =
-            window.sealed.iter().take_while(|memtable| memtable.last_modified_seq() <= shard.committed);
+            window.sealed.iter().take_while(|memtable| memtable.last_modified_seq() <= shard.committed.get());
         let count = committed.count();
         memtables.extend(window.sealed[..count].iter().map(|memtable| (*window_ms, Arc::clone(memtable))));
         remaining_seqs.extend(window.memtables().skip(count).map(|memtable| memtable.first_seq));

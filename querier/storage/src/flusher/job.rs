@@ -137,7 +137,7 @@ impl Shard {
     /// Returns the flush of the window's sealed and committed memtables, or `None` if there are none.
     pub(super) fn prepare_flush(&self, window_ms: i64) -> Option<ShardFlush> {
         let window = self.windows.get(&window_ms).filter(|_| self.corruption.is_none())?;
-        let committed = self.committed;
+        let committed = self.committed.get();
         let first_sealed_seq = window.sealed.first()?.through;
         let until_ms = window_ms.saturating_add(self.window_len_ms() - 1);
         let boundary_seq =

@@ -70,7 +70,7 @@ impl LedgerWriter {
             manifest.extend(entries.iter().map(|entry| (*window_ms, *entry)));
         }
         // Uncommitted entries may still be truncated.
-        ShardLedger { epoch: shard.epoch, base: shard.base, last: shard.committed.min(last), manifest }
+        ShardLedger { epoch: shard.epoch, base: shard.base, last: shard.committed.get().min(last), manifest }
     }
 
     /// Writes the ledger if it is stale or the WAL has started a new segment.

@@ -28,7 +28,7 @@ impl StoreReader {
             summary.cacheable_from_ms = summary.cacheable_from_ms.max(cacheable_ms);
 
             // The query may run on another replica, which is only known to have the committed entries.
-            summary.positions.insert(handle.id, shard.committed.min(shard.applied.seq));
+            summary.positions.insert(handle.id, shard.committed.get().min(shard.applied.seq));
         }
         Ok(summary)
     }

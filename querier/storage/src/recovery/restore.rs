@@ -83,7 +83,7 @@ pub(crate) fn restore(
         let through = shard_manifest.values().flatten().map(|entry| entry.through).max().unwrap_or(Seq(0));
         shard.manifest = shard_manifest;
         // Only committed entries are flushed.
-        shard.committed = shard.committed.max(through);
+        shard.committed.advance(through);
 
         wal.set_base(id, shard.base)?;
         let shard_ledger = shard_ledger.filter(|shard_ledger| shard_ledger.last > wal.last_seq(id));

@@ -187,9 +187,7 @@ impl Shard {
 
         self.applied = WalPosition { seq: entry.seq, epoch: entry.epoch };
         self.checkpoint.add_samples(applied.records[Signal::Metrics]);
-        if entry.seq <= self.committed {
-            self.registry.totals.discard_replaced(entry.seq);
-        }
+        self.registry.totals.discard_replaced(self.committed.get());
         Ok(applied)
     }
 

@@ -110,7 +110,7 @@ impl Shard {
         let mut memtables = self.windows.values().flat_map(HeadWindow::memtables);
         self.corruption.is_none()
             && !sealed.any(|memtable| has_metrics(memtable))
-            && memtables.all(|memtable| memtable.last_delete_seq <= self.committed)
+            && memtables.all(|memtable| memtable.last_delete_seq <= self.committed.get())
     }
 
     /// Stops tracking the entries up to the base, and the checkpoint if all of its tables are flushed.

@@ -2,13 +2,14 @@
 //! readable without it.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use parking_lot::{Mutex, RwLock};
 use tricord_model::{Seq, ShardId};
 
 use super::Shard;
+use super::commit_position::CommitPosition;
 use super::flushed_tenants::FlushedTenants;
 use super::scan_throttle::ScanThrottle;
 use crate::Error;
@@ -145,6 +146,8 @@ pub(crate) struct PendingReplay {
 pub(crate) struct ShardHandle {
     pub(crate) id: ShardId,
     pub(crate) state: RwLock<Shard>,
+    pub(crate) committed: CommitPosition,
+    was_fenced: Arc<AtomicBool>,
     pub(crate) pending_replay: PendingReplay,
     /// Set once the replay has finished.
     pub(crate) replay_result: OnceLock<Result<(), Error>>,
@@ -181,10 +184,14 @@ impl ShardHandle {
         let retain_wal_after = AtomicU64::new(u64::MAX);
         let ledger_base = AtomicU64::new(0);
         let id = shard.id;
+        let committed = shard.committed.clone();
+        let was_fenced = Arc::clone(&shard.was_fenced);
         let state = RwLock::new(shard);
         let handle = Self {
             id,
             state,
+            committed,
+            was_fenced,
             pending_replay,
             replay_result,
             memory_bytes,
@@ -196,6 +203,11 @@ impl ShardHandle {
         };
         handle.update_memory_usage();
         Arc::new(handle)
+    }
+
+    /// Returns the error that fenced the shard, if it is fenced. Takes no lock if the shard has always been intact.
+    pub(crate) fn fence_error(&self) -> Option<Error> {
+        if self.was_fenced.load(Ordering::Acquire) { self.state.read().corruption.clone() } else { None }
     }
 
     /// Returns the entry after which a lagging replica needs the WAL, if there is such a replica.

@@ -42,7 +42,7 @@ impl Shard {
         let corruption = self.columns().find_map(MemtableColumns::corruption).cloned();
         if let Some(error) = corruption {
             tracing::error!(shard = self.id.0, %error, "cannot read scratch file; fencing the shard");
-            self.corruption = Some(error);
+            self.fence(error);
             return Ok(());
         }
 

@@ -415,7 +415,7 @@ impl StateRows {
         batch: &mut tricord_rocks::RocksBatch<'_>,
     ) -> Option<CollectedRows> {
         shard.check_not_fenced().ok()?;
-        let through = shard.committed.min(shard.applied.seq);
+        let through = shard.committed.get().min(shard.applied.seq);
         if !shard.registry.totals.has_rows_through(through) {
             return None;
         }

@@ -77,6 +77,6 @@ impl Shard {
     }
 
     pub(crate) fn tiering_step(&self, day_ms: i64) -> TieringStep<RecordedObject> {
-        self.tiering.next_step(day_ms, self.day_contents(day_ms), self.committed.min(self.applied.seq))
+        self.tiering.next_step(day_ms, self.day_contents(day_ms), self.committed.get().min(self.applied.seq))
     }
 }

@@ -51,7 +51,7 @@ impl RangeState {
         let mut state = Self {
             generations: Vec::new(),
             last_change: Seq(0),
-            committed: shard.committed.min(shard.applied.seq),
+            committed: shard.committed.get().min(shard.applied.seq),
             next_start_ms: None,
             deleted_archives: Vec::new(),
         };

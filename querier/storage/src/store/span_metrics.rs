@@ -52,7 +52,7 @@ impl Store {
                 return Ok(Vec::new());
             }
             (
-                state.span_metrics_backlog.entries_between(after, state.committed),
+                state.span_metrics_backlog.entries_between(after, state.committed.get()),
                 state.span_metrics_backlog.recent.take(),
             )
         };

@@ -55,7 +55,7 @@ pub(crate) fn ensure_replayed<'h>(core: &StoreCore, handle: &'h ShardHandle) -> 
         let result = load_shard(core, handle).and_then(|()| apply_pending_entries(core, handle));
         if let Err(error) = &result {
             tracing::error!(shard = handle.id.0, %error, "cannot replay shard; fencing it");
-            handle.state.write().corruption = Some(error.clone());
+            handle.state.write().fence(error.clone());
         }
 
         // Seal and spill now, or the raw records of all shards would be in memory together. If either fails,
@@ -184,7 +184,7 @@ pub(crate) fn fence_for_corrupt_rows(core: &StoreCore, shard: &mut Shard, error:
          another replica. Run `tricord check` on the data directory"
     );
     core.corruptions.count_corruption();
-    shard.corruption = Some(error);
+    shard.fence(error);
 }
 
 /// Applies the entries that were in the WAL at startup. The WAL's apply thread handles later entries.
@@ -210,7 +210,7 @@ pub(crate) fn rebuild(core: &StoreCore, handle: &Arc<ShardHandle>) -> Result<(),
         match reload_shard(core, &state) {
             Ok(shard) => *state = shard,
             Err(error) => {
-                state.corruption = Some(error.clone());
+                state.fence(error.clone());
                 return Err(error);
             }
         }
@@ -270,7 +270,12 @@ impl Shard {
     /// Copies from `previous` the state that is recorded in neither the state rows nor the WAL.
     fn inherit_from(&mut self, previous: &Self) {
         self.manifest = previous.manifest.clone();
-        self.commit(previous.committed);
+
+        // Adopt the values that the shard's handle shares.
+        self.was_fenced = Arc::clone(&previous.was_fenced);
+        let own = std::mem::replace(&mut self.committed, previous.committed.clone());
+        self.commit(own.get());
+
         self.epoch = previous.epoch;
         self.registry.raise_next_id(previous.registry.next_id());
     }

@@ -47,6 +47,30 @@ fn follower_matches_primary_and_can_take_over() {
 }
 
 #[test]
+fn replication_does_not_wait_for_the_shard_lock() {
+    let node = TestNode::new();
+    node.store().store_epoch(ShardId(0), Epoch(1)).unwrap();
+    node.append(0, batch(vec![series("a", 1, &[(T0, 1.0)])]), NOW_MS);
+    node.append(0, batch(vec![series("a", 2, &[(T0, 1.0)])]), NOW_MS);
+    // The truncation replaces the shard's state, which must still share its commit position.
+    node.store().truncate(ShardId(0), Seq(1)).unwrap();
+
+    let handle = node.store().core.find(ShardId(0)).unwrap();
+    let locked = handle.state.write();
+    let store = Arc::clone(node.store());
+    let (sender, receiver) = std::sync::mpsc::channel();
+    let caller = std::thread::spawn(move || {
+        store.commit(ShardId(0), Seq(1));
+        sender.send((store.committed(ShardId(0)), store.corruption(ShardId(0)).is_some())).unwrap();
+    });
+    assert_eq!(receiver.recv_timeout(std::time::Duration::from_secs(60)), Ok((Seq(1), false)));
+
+    drop(locked);
+    caller.join().unwrap();
+    assert_eq!(node.store().flush().unwrap().samples, 1);
+}
+
+#[test]
 fn truncation_is_durable() {
     let mut node = TestNode::new();
     fill(&node, 0, 0..5);

@@ -134,7 +134,7 @@ impl Store {
             // Do not propagate lost or unreadable data to another replica.
             core.corruptions.shard_error(shard).map_or(Ok(()), Err)?;
 
-            let seq = state.committed.min(state.applied.seq).max(state.base.seq);
+            let seq = state.committed.get().min(state.applied.seq).max(state.base.seq);
             for class in non_default_classes(&state) {
                 let name = core.classes.name(class).unwrap_or_default();
                 encode_item(&mut buffer, ItemKind::Class, &[class], name.as_bytes());
