@@ -2,11 +2,12 @@
 //!
 //! For each shard, a query copies the data in the head and the list of generations under one lock, and reads
 //! the generations afterwards. It therefore sees a window exactly once, even if the window is flushed in
-//! between.
+//! between. Work that grows with the number of series uses `head_scan`, which releases the lock regularly.
 
 mod catalog;
 mod changes;
 pub(crate) mod export;
+pub(crate) mod head_scan;
 mod logs;
 pub(crate) mod metrics;
 pub(crate) mod profiles;
@@ -28,6 +29,7 @@ use crate::manifest::{MAX_GENERATION_WINDOWS, ManifestEntry, day_len_ms, month_s
 use crate::segments::{Segment, SegmentList};
 use crate::shard::Shard;
 use crate::shard::handle::ShardHandle;
+use crate::shard::memtable::MemTable;
 use crate::store_core::StoreCore;
 use crate::tombstone::Tombstone;
 
@@ -113,7 +115,7 @@ impl StoreReader {
         self
     }
 
-    /// Sets a hook that is called regularly while samples are read. No lock is held during the call, so the
+    /// Sets a hook that is called regularly during long reads. No lock is held during the call, so the
     /// hook may block.
     #[must_use]
     pub fn with_pause_hook(mut self, pause_hook: fn()) -> Self {
@@ -228,6 +230,16 @@ impl StoreReader {
     ) -> impl Iterator<Item = (i64, &'a T)> + use<'a, T> {
         let first = range.from_ms.saturating_sub(self.core.config.window_ms - 1);
         map.range(first..=range.until_ms).map(|(window_ms, window)| (*window_ms, window))
+    }
+
+    /// Returns the memtables that overlap `range`, each with the start of its window.
+    fn overlapping_memtables<'a>(
+        &self,
+        shard: &'a Shard,
+        range: TimeRange,
+    ) -> impl Iterator<Item = (i64, &'a MemTable)> + use<'a> {
+        let windows = self.overlapping_windows(&shard.windows, range);
+        windows.flat_map(|(window_ms, window)| window.memtables().map(move |memtable| (window_ms, memtable)))
     }
 
     /// Returns the generations of a shard that overlap `range` and pass `filter`, oldest window first. Fails

@@ -111,6 +111,9 @@ pub(crate) struct Shard {
     pub(crate) changes: Mutex<ChangeTracker>,
     /// The total size of all memtables.
     pub(crate) memtable_bytes: usize,
+    /// The number of times that a flush or a delete has removed data from memtables. A scan compares it after it has
+    /// released the lock.
+    pub(crate) removals: u64,
     window_len_ms: i64,
     /// A reusable buffer for the samples of the series that is being applied.
     scratch: Vec<Sample>,
@@ -213,6 +216,7 @@ impl Shard {
             self.windows.remove(&window_ms);
         }
         for memtable in flushed {
+            self.removals += 1;
             self.memtable_bytes = self.memtable_bytes.saturating_sub(memtable.tables.bytes());
             memtable.tables.metrics.columns.keys().for_each(|id| self.registry.release(*id, window_ms));
         }

@@ -5,6 +5,7 @@ mod backfill;
 mod catalog;
 mod checkpoints;
 mod checksums;
+mod chunked_reads;
 mod cold;
 mod compaction;
 mod corruption;

@@ -173,11 +173,24 @@ impl CatalogBuilder {
 
     /// Iterates over the key and buckets of each of a tenant's records that has data.
     pub(crate) fn records(&self, tenant: u32) -> impl Iterator<Item = (&[u8], &[TimeBounds])> {
-        let get = |id: &RecordId| self.records.get(id.0 as usize);
-        let newest = self.newest_records.get(tenant as usize).and_then(get);
-        std::iter::successors(newest, move |record| get(&record.previous))
-            .filter(|record| !record.buckets.is_empty())
-            .map(|record| (&*record.key, record.buckets.as_slice()))
+        self.records_after(tenant, None).map(|(_, key, buckets)| (key, buckets))
+    }
+
+    /// Like [`CatalogBuilder::records`], but also returns the IDs, and continues after the record `last` of an earlier
+    /// call. Records that were created since the first call are skipped.
+    pub(crate) fn records_after(
+        &self,
+        tenant: u32,
+        last: Option<RecordId>,
+    ) -> impl Iterator<Item = (RecordId, &[u8], &[TimeBounds])> {
+        let get = move |id: RecordId| self.records.get(id.0 as usize).map(|record| (id, record));
+        let first = match last {
+            None => self.newest_records.get(tenant as usize).copied(),
+            Some(last) => get(last).map(|(_, record)| record.previous),
+        };
+        std::iter::successors(first.and_then(get), move |(_, record)| get(record.previous))
+            .filter(|(_, record)| !record.buckets.is_empty())
+            .map(|(id, record)| (id, &*record.key, record.buckets.as_slice()))
     }
 
     /// Adds a record from another catalog to a builder with one tenant.

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::hash::BuildHasher;
+use std::ops::Bound;
 use std::sync::{Arc, OnceLock};
 
 use foldhash::fast::RandomState;
@@ -26,7 +27,7 @@ const ARRAY_CONTAINER_LIMIT: u64 = 4096;
 /// The index is built if there are more series or more label pairs than this.
 const MAX_UNINDEXED_LEN: usize = 64;
 /// Reading the label pairs of one series takes about as long as adding this many IDs to a union of postings.
-const POSTINGS_PER_CANDIDATE: u64 = if cfg!(test) { 2 } else { 12 };
+pub(crate) const POSTINGS_PER_CANDIDATE: u64 = if cfg!(test) { 2 } else { 12 };
 
 /// The label pair IDs of one series.
 type PairIds = SmallVec<[u32; 32]>;
@@ -124,16 +125,27 @@ impl HeadPostings {
         self.index.get().is_none().then_some(&self.unindexed)
     }
 
-    /// Returns the label names in sorted order.
-    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
-        self.index().by_name.keys().map(|name| &**name)
+    /// Returns the label name that follows `previous` in sorted order, or the first name.
+    pub(crate) fn next_name(&self, previous: Option<&str>) -> Option<Arc<str>> {
+        let later = (previous.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
+        self.index().by_name.range::<str, _>(later).next().map(|(name, _)| Arc::clone(name))
     }
 
-    /// Returns the values of a label in sorted order, each with its series.
-    pub(crate) fn values(&self, name: &str) -> impl Iterator<Item = (&str, &RoaringBitmap)> {
+    /// Returns the number of values of a label.
+    pub(crate) fn value_count(&self, name: &str) -> usize {
+        self.index().by_name.get(name).map_or(0, BTreeMap::len)
+    }
+
+    /// Returns the values of a label from `first` on in sorted order, each with its series.
+    pub(crate) fn values_from<'p>(
+        &'p self,
+        name: &str,
+        first: &str,
+    ) -> impl Iterator<Item = (&'p Arc<str>, &'p RoaringBitmap)> + use<'p> {
         let index = self.index();
-        let values = index.by_name.get(name).into_iter().flatten();
-        values.map(move |(value, pair_id)| (&**value, &index.series_by_pair[*pair_id as usize]))
+        let range = (Bound::Included(first), Bound::Unbounded);
+        let values = index.by_name.get(name).map(|values| values.range::<str, _>(range)).unwrap_or_default();
+        values.map(move |(value, pair_id)| (value, &index.series_by_pair[*pair_id as usize]))
     }
 
     #[inline]
@@ -251,11 +263,15 @@ impl HeadPostings {
 
     /// Returns the series that satisfy all matchers. `labels` returns the label set of a series: if few
     /// candidates remain, checking their labels is cheaper than scanning all values of a label.
-    pub(crate) fn select(
+    ///
+    /// The number of tested strings is subtracted from `budget`. The matchers that would exceed it are not applied, and
+    /// are returned instead.
+    pub(crate) fn select<'m>(
         &self,
-        matchers: &[Matcher],
+        matchers: &'m [Matcher],
+        budget: &mut usize,
         labels: impl Fn(u32) -> Option<LabelSetRef>,
-    ) -> RoaringBitmap {
+    ) -> (RoaringBitmap, Vec<&'m Matcher>) {
         let is_exact = |matcher: &&Matcher| matcher.op == MatchOp::Equal && !matcher.value.is_empty();
         let find = |matcher: &Matcher| self.find_pair(as_bytes((&matcher.name, &matcher.value)));
 
@@ -264,11 +280,12 @@ impl HeadPostings {
         let name_first =
             matchers.iter().filter(is_name).chain(matchers.iter().filter(|matcher| !is_name(matcher)));
         let exact_pairs: Option<PairIds> = name_first.filter(is_exact).map(find).collect();
-        let Some(exact_pairs) = exact_pairs else { return RoaringBitmap::new() };
+        let Some(exact_pairs) = exact_pairs else { return (RoaringBitmap::new(), Vec::new()) };
 
         let Some(index) = self.index.get() else {
             let matches_all = |set: LabelSetRef| matchers.iter().all(|matcher| self.is_match(set, matcher));
-            return self.unindexed.iter().filter(|(_, set)| matches_all(*set)).map(|(id, _)| *id).collect();
+            let ids = self.unindexed.iter().filter(|(_, set)| matches_all(*set)).map(|(id, _)| *id);
+            return (ids.collect(), Vec::new());
         };
 
         let mut exact: SmallVec<[&RoaringBitmap; 8]> =
@@ -282,10 +299,18 @@ impl HeadPostings {
             }
         };
 
+        let mut postponed = Vec::new();
         for matcher in matchers.iter().filter(|matcher| !is_exact(matcher)) {
-            let value_count = index.by_name.get(&*matcher.name).map_or(0, BTreeMap::len);
+            let value_count = self.value_count(&matcher.name);
+            let cost = selected.as_ref().map_or(value_count, |ids| value_count.min(ids.len() as usize));
+            if cost > *budget {
+                postponed.push(matcher);
+                continue;
+            }
+
+            *budget -= cost;
             selected = Some(match selected {
-                Some(selected) if selected.is_empty() => return selected,
+                Some(selected) if selected.is_empty() => return (selected, Vec::new()),
                 Some(selected) if selected.len() <= value_count as u64 => {
                     let matches = |id: &u32| labels(*id).is_some_and(|set| self.is_match(set, matcher));
                     selected.iter().filter(matches).collect()
@@ -294,10 +319,10 @@ impl HeadPostings {
                 None => self.select_by_values(matcher, &index.all_series, &labels),
             });
         }
-        selected.unwrap_or_else(|| index.all_series.clone())
+        (selected.unwrap_or_else(|| index.all_series.clone()), postponed)
     }
 
-    fn is_match(&self, set: LabelSetRef, matcher: &Matcher) -> bool {
+    pub(super) fn is_match(&self, set: LabelSetRef, matcher: &Matcher) -> bool {
         let pair = self.sets.pairs(set).find(|(name, _)| *name == matcher.name);
         matcher.matches(pair.map_or("", |(_, value)| value))
     }
@@ -363,18 +388,21 @@ mod tests {
             };
             let expected: RoaringBitmap =
                 (0..).zip(&label_sets).filter(|(_, labels)| satisfies(labels)).map(|(id, _)| id).collect();
-            prop_assert_eq!(&postings.select(&matchers, |id| sets.get(id as usize).copied()), &expected);
+            let mut budget = usize::MAX;
+            let set_of = |id: u32| sets.get(id as usize).copied();
+            prop_assert_eq!(&postings.select(&matchers, &mut budget, set_of).0, &expected);
             prop_assert_eq!(postings.index.get().is_some(), series.len() > MAX_UNINDEXED_LEN);
 
             if lists_labels {
-                prop_assert!(postings.names().is_sorted());
+                let names = std::iter::successors(postings.next_name(None), |name| postings.next_name(Some(&**name)));
+                prop_assert!(names.is_sorted());
             }
-            prop_assert_eq!(postings.select(&matchers, |id| sets.get(id as usize).copied()), expected);
+            prop_assert_eq!(postings.select(&matchers, &mut budget, set_of).0, expected);
             for ((id, set), labels) in (0..).zip(sets).zip(&label_sets) {
                 prop_assert_eq!(&postings.sets().labels(set), labels);
                 postings.remove(id, set);
             }
-            prop_assert_eq!((postings.bytes(), postings.names().count(), postings.by_pair.len()), (0, 0, 0));
+            prop_assert_eq!((postings.bytes(), postings.next_name(None), postings.by_pair.len()), (0, None, 0));
         }
     }
 }

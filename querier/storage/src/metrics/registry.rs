@@ -85,6 +85,8 @@ pub(crate) struct SeriesRegistry {
     next_id: u32,
     /// Memory used by the postings of all tenants.
     label_bytes: usize,
+    /// Increases whenever an ID of a series or of a label pair that was in use may have changed its meaning.
+    version: u64,
 }
 
 #[inline]
@@ -210,6 +212,17 @@ impl SeriesRegistry {
         self.next_id = self.next_id.max(next_id);
     }
 
+    /// Returns a number that changes when the IDs that a caller has kept become invalid.
+    pub(crate) fn version(&self) -> u64 {
+        self.version
+    }
+
+    /// Prepares a reloaded registry to replace `previous`.
+    pub(crate) fn inherit_from(&mut self, previous: &Self) {
+        self.raise_next_id(previous.next_id);
+        self.version = previous.version + 1;
+    }
+
     /// Inserts a series under `id` and returns its slot.
     pub(crate) fn insert(
         &mut self,
@@ -258,6 +271,7 @@ impl SeriesRegistry {
         if existing.fingerprint != fingerprint || existing.tenant != tenant {
             // The ID was assigned by a WAL entry that has since been truncated.
             self.remove(slot);
+            self.version += 1;
             return None;
         }
 
@@ -348,6 +362,7 @@ impl SeriesRegistry {
             tenant_numbers: std::mem::take(&mut self.tenant_numbers),
             pending_rows: self.pending_rows.drain().collect(),
             next_id: self.next_id,
+            version: self.version + 1,
             ..Self::default()
         };
         let old = std::mem::replace(self, new);
@@ -466,10 +481,24 @@ impl SeriesRegistry {
 
     /// Returns the IDs of a tenant's series that satisfy all matchers.
     pub(crate) fn select(&self, tenant: u32, matchers: &[Matcher]) -> RoaringBitmap {
-        let labels = |id| self.get(id).map(|series| series.labels);
-        self.tenants.get(tenant as usize).map_or_else(RoaringBitmap::new, |tenant_series| {
-            tenant_series.postings().select(matchers, labels)
-        })
+        let mut unlimited = usize::MAX;
+        self.select_within(tenant, matchers, &mut unlimited).0
+    }
+
+    /// Like [`SeriesRegistry::select`], but limited as in [`HeadPostings::select`].
+    pub(crate) fn select_within<'m>(
+        &self,
+        tenant: u32,
+        matchers: &'m [Matcher],
+        budget: &mut usize,
+    ) -> (RoaringBitmap, Vec<&'m Matcher>) {
+        let Some(postings) = self.postings(tenant) else { return (RoaringBitmap::new(), Vec::new()) };
+        postings.select(matchers, budget, |id| self.get(id).map(|series| series.labels))
+    }
+
+    /// Returns whether a series satisfies a matcher.
+    pub(crate) fn is_match(&self, series: &HeadSeries, matcher: &Matcher) -> bool {
+        self.postings(series.tenant).is_some_and(|postings| postings.is_match(series.labels, matcher))
     }
 
     /// Returns the IDs of all series of a tenant and its archives.

@@ -14,8 +14,11 @@ use crate::catalog::CatalogBuilder;
 use crate::catalog::encoding::{decode_key, encode, visit_records};
 use crate::generation::catalog::CancelCheck;
 use crate::generation::{CacheKeyKind, GenerationReader};
+use crate::reader::head_scan::HeadScan;
 use crate::reader::{StoreReader, TimeRange};
-use crate::shard::handle::ShardHandle;
+use crate::shard::Shard;
+use crate::shard::handle::{MAX_COST_PER_LOCK, ShardHandle};
+use crate::signal::SIGNALS;
 use deletes::{HiddenTimes, RecordDelete};
 
 /// Merges the records of all memtables and generations that a query reads.
@@ -110,28 +113,18 @@ impl StoreReader {
         collector: &mut RecordCollector,
     ) -> Result<(), Error> {
         self.check_cancel()?;
-        let shard = self.lock_shard(handle)?;
-        let tombstones = shard
-            .tombstones
-            .for_tenant(&self.tenant)
-            .chain(&self.log_retention_tombstones)
-            .filter(|tombstone| tombstone.may_hide(Seq(0), range.from_ms, range.until_ms));
-        let deletes: Vec<_> =
-            tombstones.filter_map(|tombstone| RecordDelete::from_tombstone(tombstone)).collect();
+        // Merging a record again changes nothing, so a restart needs no rollback.
+        let (generations, deletes) = self.scan_head(handle, |scan| {
+            let applied = scan.shard().applied.seq;
+            let mut deletes = self.record_deletes(scan.shard(), range);
+            self.collect_head_records(scan, range, &deletes, collector)?;
 
-        if let Some(tenant) = shard.registry.find_tenant(&self.tenant) {
-            let windows = self.overlapping_windows(&shard.windows, range);
-            for memtable in windows.flat_map(|(_, window)| window.memtables()) {
-                for catalog in memtable.tables.catalogs() {
-                    for (key, buckets) in catalog.records(tenant) {
-                        collector.add(key, buckets, &deletes, shard.applied.seq)?;
-                    }
-                }
+            let shard = scan.shard();
+            if shard.applied.seq != applied {
+                deletes = self.record_deletes(shard, range);
             }
-        }
-
-        let generations = self.generations(&shard, range, |_| true)?;
-        drop(shard);
+            Ok((self.generations(shard, range, |_| true)?, deletes))
+        })?;
 
         for generation in generations {
             self.check_cancel()?;
@@ -140,6 +133,57 @@ impl StoreReader {
             reader.attribute_corruption(visit_records(&catalog, &mut |key, buckets| {
                 collector.add(key, buckets, &deletes, generation.1.deletes_applied_through)
             }))?;
+        }
+        Ok(())
+    }
+
+    fn record_deletes(&self, shard: &Shard, range: TimeRange) -> Vec<RecordDelete> {
+        let tombstones = shard
+            .tombstones
+            .for_tenant(&self.tenant)
+            .chain(&self.log_retention_tombstones)
+            .filter(|tombstone| tombstone.may_hide(Seq(0), range.from_ms, range.until_ms));
+        tombstones.filter_map(|tombstone| RecordDelete::from_tombstone(tombstone)).collect()
+    }
+
+    fn collect_head_records(
+        &self,
+        scan: &mut HeadScan<'_>,
+        range: TimeRange,
+        deletes: &[RecordDelete],
+        collector: &mut RecordCollector,
+    ) -> Result<(), Error> {
+        let Some(tenant) = scan.tenant() else { return Ok(()) };
+        let applied = scan.shard().applied.seq;
+
+        // Between chunks, a memtable is identified by its window and its first entry.
+        let memtables = self.overlapping_memtables(scan.shard(), range);
+        let keys = Vec::from_iter(memtables.map(|(window_ms, memtable)| (window_ms, memtable.first_seq)));
+
+        for (window_ms, first_seq) in keys {
+            for signal in 0..SIGNALS.len() {
+                let mut last = None;
+                while !collector.is_over_limit() {
+                    let window = scan.shard().windows.get(&window_ms);
+                    let memtable = window.and_then(|window| {
+                        window.memtables().find(|memtable| memtable.first_seq == first_seq)
+                    });
+                    let Some(memtable) = memtable else { break };
+
+                    let catalog = memtable.tables.catalogs()[signal];
+                    let mut count = 0;
+                    for (id, key, buckets) in catalog.records_after(tenant, last).take(MAX_COST_PER_LOCK) {
+                        collector.add(key, buckets, deletes, applied)?;
+                        last = Some(id);
+                        count += 1;
+                    }
+
+                    scan.spend(count)?;
+                    if count < MAX_COST_PER_LOCK {
+                        break;
+                    }
+                }
+            }
         }
         Ok(())
     }

@@ -160,6 +160,7 @@ impl Shard {
                     Ok::<_, Error>(count)
                 })?;
                 memtable.last_delete_seq = seq;
+                self.removals += 1;
                 to_release.extend(released.drain(..).map(|id| (id, *window_ms)));
             }
         }

@@ -16,6 +16,10 @@ use crate::Error;
 use crate::generation::LiveGenerations;
 use crate::manifest::ManifestEntry;
 
+/// The work after which a long scan releases a shard's lock, which takes a few milliseconds. Visiting one series, label
+/// value or catalog record has a cost of 1.
+pub(crate) const MAX_COST_PER_LOCK: usize = if cfg!(test) { 32 } else { 4096 };
+
 /// All shards of a store, including those that are not replayed yet.
 #[derive(Default)]
 pub(crate) struct ShardRegistry {

@@ -277,6 +277,6 @@ impl Shard {
         self.commit(own.get());
 
         self.epoch = previous.epoch;
-        self.registry.raise_next_id(previous.registry.next_id());
+        self.registry.inherit_from(&previous.registry);
     }
 }

@@ -85,7 +85,7 @@ fn fenced_shard_does_not_cause_flushes_of_small_memtables() {
     node.write(0, batch(vec![series("a", 0, &[(T0, 1.0)])]));
     let small_bytes = store.memory_usage().memtable_bytes;
     node.write(1, batch((0..20).map(|n| series("b", n, &[(T0, 1.0)])).collect()));
-    store.core.find(ShardId(1)).unwrap().state.write().corruption = Some(Error::corrupt("test"));
+    store.core.find(ShardId(1)).unwrap().state.write().fence(Error::corrupt("test"));
     assert_eq!(store.shrink_memtables(small_bytes, small_bytes).unwrap().windows, 0);
 }
 

@@ -1,6 +1,8 @@
 //! Queries for metric metadata and for the cardinality statistics of the head.
 
 use std::collections::{BTreeMap, HashMap};
+use std::ops::ControlFlow;
+use std::sync::Arc;
 
 use tricord_fragment::CardinalityStats;
 use tricord_model::{METRIC_NAME, MetricMetadata};
@@ -9,7 +11,7 @@ use super::samples::limit_to_usize;
 use crate::Error;
 use crate::metrics::scratch_file::ScratchFileReader;
 use crate::reader::StoreReader;
-use crate::shard::Shard;
+use crate::reader::head_scan::HeadScan;
 
 impl StoreReader {
     /// Returns the metadata of a metric family, or of all families if `family` is empty, sorted by name.
@@ -53,10 +55,56 @@ impl StoreReader {
             CardinalityCounter { min_ms: i64::MAX, max_ms: i64::MIN, ..CardinalityCounter::default() };
         for handle in self.handles.iter() {
             self.check_cancel()?;
-            let shard = self.lock_shard(handle)?;
-            counts.add(&shard, self)?;
+            counts.add(self.scan_head(handle, ShardCardinality::read)?);
         }
         Ok(counts.finish(top))
+    }
+}
+
+/// The values of a label, each with its number of series.
+type ValueCounts = Vec<(Arc<str>, u64)>;
+
+/// The statistics of one shard. They are added up after its lock is released.
+struct ShardCardinality {
+    series: u64,
+    min_ms: i64,
+    max_ms: i64,
+    labels: Vec<(Arc<str>, ValueCounts)>,
+}
+
+impl ShardCardinality {
+    fn read(scan: &mut HeadScan<'_>) -> Result<Self, Error> {
+        let series_ids = scan.select(&[])?;
+
+        // Look up the tenant's series instead of scanning the memtables, which may mostly belong to other tenants.
+        let mut min_ms = i64::MAX;
+        let mut max_ms = i64::MIN;
+        scan.visit_series(&series_ids, |shard, mut chunk| {
+            let mut file_reader = ScratchFileReader::default();
+            while let Some(series) = chunk.next() {
+                for (window_ms, window) in &shard.windows {
+                    for memtable in window.memtables() {
+                        let Some(column) = memtable.tables.metrics.columns.get(&series.id) else { continue };
+                        chunk.charge_samples(column.len());
+                        let Some((min, max)) = column.offset_range(&mut file_reader)? else { continue };
+                        min_ms = min_ms.min(window_ms + i64::from(min));
+                        max_ms = max_ms.max(window_ms + i64::from(max));
+                    }
+                }
+            }
+            Ok(())
+        })?;
+
+        let mut labels: Vec<(Arc<str>, ValueCounts)> = Vec::new();
+        while let Some(name) = scan.next_name(labels.last().map(|(name, _)| &**name))? {
+            let mut values = ValueCounts::new();
+            scan.visit_values(&name, |_, value, ids| {
+                values.push((Arc::clone(value), ids.len()));
+                ControlFlow::Continue(())
+            })?;
+            labels.push((name, values));
+        }
+        Ok(Self { series: series_ids.len(), min_ms, max_ms, labels })
     }
 }
 
@@ -70,39 +118,23 @@ struct CardinalityCounter {
 }
 
 impl CardinalityCounter {
-    fn add(&mut self, shard: &Shard, reader: &StoreReader) -> Result<(), Error> {
-        let Some(tenant) = shard.registry.find_tenant(&reader.tenant) else { return Ok(()) };
-        let series_ids = shard.registry.select(tenant, &[]);
-        self.series += series_ids.len();
+    fn add(&mut self, shard: ShardCardinality) {
+        self.series += shard.series;
+        self.min_ms = self.min_ms.min(shard.min_ms);
+        self.max_ms = self.max_ms.max(shard.max_ms);
 
-        for (window_ms, window) in &shard.windows {
-            // Look up the tenant's series instead of scanning the memtable, which may mostly belong to other
-            // tenants.
-            let columns = window.memtables().flat_map(|memtable| {
-                series_ids.iter().filter_map(|id| memtable.tables.metrics.columns.get(&id))
-            });
-            let mut file_reader = ScratchFileReader::default();
-            for column in columns {
-                let Some((min, max)) = column.offset_range(&mut file_reader)? else { continue };
-                self.min_ms = self.min_ms.min(window_ms + i64::from(min));
-                self.max_ms = self.max_ms.max(window_ms + i64::from(max));
-            }
-        }
-
-        let Some(postings) = shard.registry.postings(tenant) else { return Ok(()) };
-        for name in postings.names() {
-            let sums = self.values.entry(name.to_owned()).or_default();
-            for (value, ids) in postings.values(name) {
-                match sums.get_mut(value) {
-                    Some(sum) => *sum += ids.len(),
-                    None => drop(sums.insert(value.to_owned(), ids.len())),
+        for (name, values) in shard.labels {
+            let sums = self.values.entry(name.to_string()).or_default();
+            for (value, series) in values {
+                match sums.get_mut(&*value) {
+                    Some(sum) => *sum += series,
+                    None => drop(sums.insert(value.to_string(), series)),
                 }
-                if name == METRIC_NAME {
-                    *self.by_metric.entry(value.to_owned()).or_default() += ids.len();
+                if *name == *METRIC_NAME {
+                    *self.by_metric.entry(value.to_string()).or_default() += series;
                 }
             }
         }
-        Ok(())
     }
 
     fn finish(self, top: usize) -> CardinalityStats {

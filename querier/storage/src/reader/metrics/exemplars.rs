@@ -93,26 +93,28 @@ impl StoreReader {
         range: TimeRange,
         by_labels: &mut BTreeMap<Labels, Vec<Exemplar>>,
     ) -> Result<(), Error> {
-        let (generations, mut deletes) = {
-            let shard = self.lock_shard(handle)?;
-            if let Some(tenant) = shard.registry.find_tenant(&self.tenant) {
-                for id in shard.registry.select(tenant, matchers) {
-                    let Some(series) = shard.registry.get(id) else { continue };
-                    for (_, window) in self.overlapping_windows(&shard.windows, range) {
-                        let columns = window
-                            .memtables()
-                            .filter_map(|memtable| memtable.tables.metrics.columns.get(&id));
-                        for column in columns.filter(|column| !column.exemplars().is_empty()) {
-                            by_labels
-                                .entry(shard.registry.labels(series))
-                                .or_default()
-                                .extend(column.exemplars().iter().cloned());
-                        }
+        let mut head: Vec<(Labels, Vec<Exemplar>)> = Vec::new();
+        let (generations, mut deletes) = self.scan_head(handle, |scan| {
+            scan.run_detached(head.len(), || head.clear())?;
+            let ids = scan.select(matchers)?;
+            scan.visit_series(&ids, |shard, chunk| {
+                for series in chunk {
+                    let memtables = self.overlapping_memtables(shard, range);
+                    let columns =
+                        memtables.filter_map(|(_, memtable)| memtable.tables.metrics.columns.get(&series.id));
+                    for column in columns.filter(|column| !column.exemplars().is_empty()) {
+                        head.push((shard.registry.labels(series), column.exemplars().to_vec()));
                     }
                 }
-            }
-            (self.generations(&shard, range, |_| true)?, self.tombstone_matcher(&shard, range))
-        };
+                Ok(())
+            })?;
+
+            let shard = scan.shard();
+            Ok((self.generations(shard, range, |_| true)?, self.tombstone_matcher(shard, range)))
+        })?;
+        for (labels, exemplars) in head {
+            by_labels.entry(labels).or_default().extend(exemplars);
+        }
 
         for generation in generations {
             let has_tombstones = self.has_tombstones(&deletes, &generation);

@@ -1,7 +1,9 @@
 //! Lists label names and label values. They come from the postings, unless the selection is so small that
 //! reading the labels of each series is cheaper.
 
+use std::borrow::Cow;
 use std::collections::BTreeSet;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use roaring::RoaringBitmap;
@@ -13,14 +15,17 @@ use crate::Error;
 use crate::block::postings;
 use crate::generation::{CacheKeyKind, GenerationReader};
 use crate::manifest::ManifestEntry;
+use crate::reader::head_scan::HeadScan;
 use crate::reader::{StoreReader, TimeRange};
-use crate::shard::Shard;
 use crate::signal::Signal;
 use crate::tombstone::TombstoneMatcher;
 
 /// Limit on the label values to scan per selected series. Beyond it, reading the labels of the selected
 /// series is cheaper.
 const MAX_SCANNED_VALUES_PER_SERIES: u64 = 4;
+
+/// The number of series of a label value that are checked for data before the scan moves to the next value.
+const MAX_PROBED_SERIES: usize = 8;
 
 /// One generation of one shard.
 type ShardGenerationRef = (ShardId, (i64, ManifestEntry));
@@ -96,19 +101,19 @@ impl StoreReader {
         let mut generations = Vec::new();
         for handle in self.handles.iter() {
             self.check_cancel()?;
-            let mut deletes = {
-                let shard = self.lock_shard(handle)?;
-                if !shard.windows.is_empty() {
-                    self.collect_from_head(&shard, matchers, range, &mut collector);
-                }
+            // The strings of an abandoned attempt stay in the collector, because they existed during the query.
+            let mut deletes = self.scan_head(handle, |scan| {
+                self.collect_from_head(scan, matchers, range, &mut collector)?;
+
+                let shard = scan.shard();
                 self.add_generations(
-                    &shard,
+                    shard,
                     range,
                     |entry| entry.records[Signal::Metrics] > 0,
                     &mut generations,
                 )?;
-                self.tombstone_matcher(&shard, range)
-            };
+                Ok(self.tombstone_matcher(shard, range))
+            })?;
 
             for generation in generations.drain(..) {
                 if !self.may_omit_series(&deletes, &generation, range) {
@@ -221,17 +226,17 @@ impl StoreReader {
 
     fn collect_from_head(
         &self,
-        shard: &Shard,
+        scan: &mut HeadScan<'_>,
         matchers: &[Vec<Matcher>],
         range: TimeRange,
         collector: &mut LabelCollector<'_>,
-    ) {
-        let Some((postings, ids, is_in_range)) = self.match_head_series(shard, matchers, range) else {
-            return;
-        };
+    ) -> Result<(), Error> {
+        let ids = self.match_head_series(scan, matchers, range)?;
+        let Some(postings) = scan.postings().filter(|_| !ids.is_empty()) else { return Ok(()) };
 
         if let Some(series) = postings.unindexed_series() {
-            for (_, set) in series.iter().filter(|(id, _)| ids.contains(*id) && is_in_range(*id)) {
+            let is_selected = |id: u32| ids.contains(id) && self.has_head_data(scan.shard(), id, range);
+            for (_, set) in series.iter().filter(|(id, _)| is_selected(*id)) {
                 let mut pairs = postings.sets().pairs(*set);
                 match collector.label {
                     None => pairs.for_each(|(name, _)| collector.add(name)),
@@ -243,34 +248,70 @@ impl StoreReader {
                     }
                 }
             }
-            return;
+            return Ok(());
         }
 
-        // The first series of a postings list usually qualifies, so stop at the first match.
-        let has_match = |series_ids: &RoaringBitmap| match matchers {
-            [] => series_ids.iter().any(&is_in_range),
-            _ => !series_ids.is_disjoint(&ids) && (series_ids & &ids).iter().any(&is_in_range),
-        };
-
-        let Some(label) = collector.label else {
-            for name in postings.names() {
-                if !collector.collected.contains(name)
-                    && postings.values(name).any(|(_, series_ids)| has_match(series_ids))
-                {
-                    collector.add(name);
-                }
-            }
-            return;
-        };
-
-        for (value, series_ids) in postings.values(label) {
-            if collector.is_past_end(value) {
-                break;
-            }
-            if has_match(series_ids) {
+        let selected = (!matchers.is_empty()).then_some(&ids);
+        if let Some(label) = collector.label {
+            return self.visit_head_values(scan, label, selected, range, collector.until, |value| {
                 collector.add(value);
+                ControlFlow::Continue(())
+            });
+        }
+
+        let mut previous: Option<Arc<str>> = None;
+        while let Some(name) = scan.next_name(previous.as_deref())? {
+            if !collector.collected.contains(&*name) {
+                self.visit_head_values(scan, &name, selected, range, None, |_| {
+                    collector.add(&name);
+                    ControlFlow::Break(())
+                })?;
+            }
+            previous = Some(name);
+        }
+        Ok(())
+    }
+
+    /// Visits the values of `label` up to `until` whose series have data in a memtable that overlaps the range, in
+    /// unspecified order, until `visit` breaks. If `selected` is set, only its series count.
+    fn visit_head_values(
+        &self,
+        scan: &mut HeadScan<'_>,
+        label: &str,
+        selected: Option<&RoaringBitmap>,
+        range: TimeRange,
+        until: Option<&str>,
+        mut visit: impl FnMut(&str) -> ControlFlow<()>,
+    ) -> Result<(), Error> {
+        // The first series of a postings list usually qualifies. The rest of a long list is checked afterwards.
+        let mut undecided: Vec<(Arc<str>, RoaringBitmap)> = Vec::new();
+        let mut flow = ControlFlow::Continue(());
+        scan.visit_values(label, |shard, value, series_ids| {
+            if until.is_some_and(|until| **value > *until) {
+                return ControlFlow::Break(());
+            }
+            let candidates = match selected {
+                None => Cow::Borrowed(series_ids),
+                Some(selected) if series_ids.is_disjoint(selected) => return ControlFlow::Continue(()),
+                Some(selected) => Cow::Owned(series_ids & selected),
+            };
+
+            if candidates.iter().take(MAX_PROBED_SERIES).any(|id| self.has_head_data(shard, id, range)) {
+                flow = visit(value);
+            } else if candidates.len() > MAX_PROBED_SERIES as u64 {
+                undecided.push((Arc::clone(value), candidates.into_owned()));
+            }
+            flow
+        })?;
+
+        for (value, candidates) in undecided {
+            if flow.is_continue()
+                && scan.has_any(&candidates, |shard, id| self.has_head_data(shard, id, range))?
+            {
+                flow = visit(&value);
             }
         }
+        Ok(())
     }
 }
 

@@ -97,7 +97,7 @@ pub(super) struct PartitionFilter<'a> {
     partition: Option<&'a SeriesPartition<'a>>,
     /// Whether the partition contains each visited series, by fingerprint.
     membership: FastMap<u128, bool>,
-    sample_bytes: u64,
+    pub(super) sample_bytes: u64,
 }
 
 impl<'a> PartitionFilter<'a> {

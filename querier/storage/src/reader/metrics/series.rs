@@ -1,7 +1,7 @@
 //! Lists series in label order, reading no more than the limit requires, and estimates the cost of a query.
 
 use foldhash::HashSet;
-use roaring::{MultiOps, RoaringBitmap};
+use roaring::RoaringBitmap;
 use tricord_fragment::CostEstimate;
 use tricord_model::{Labels, Matcher};
 
@@ -11,7 +11,7 @@ use super::sorted_merge::{GenerationCursor, SortedSeriesMerge};
 use crate::Error;
 use crate::generation::GenerationReader;
 use crate::metrics::disk::SelectedSeries;
-use crate::metrics::postings::HeadPostings;
+use crate::reader::head_scan::HeadScan;
 use crate::reader::{StoreReader, TimeRange};
 use crate::shard::Shard;
 use crate::signal::Signal;
@@ -36,16 +36,21 @@ impl StoreReader {
         let mut on_disk = Vec::new();
         for handle in self.handles.iter() {
             self.check_cancel()?;
-            let (generations, mut deletes) = {
-                let shard = self.lock_shard(handle)?;
-                let series = self.head_series_ids(&shard, matchers, range).into_iter();
-                in_memory
-                    .extend(series.filter_map(|id| Some(shard.registry.labels(shard.registry.get(id)?))));
-                (
-                    self.generations(&shard, range, |entry| entry.records[Signal::Metrics] > 0)?,
-                    self.tombstone_matcher(&shard, range),
-                )
-            };
+            let start = in_memory.len();
+            let (generations, mut deletes) = self.scan_head(handle, |scan| {
+                scan.run_detached(in_memory.len() - start, || in_memory.truncate(start))?;
+                let ids = self.match_head_series(scan, matchers, range)?;
+                scan.visit_series(&ids, |shard, chunk| {
+                    let in_range = chunk.filter(|series| self.has_head_data(shard, series.id, range));
+                    in_memory.extend(in_range.map(|series| shard.registry.labels(series)));
+                    Ok(())
+                })?;
+
+                let shard = scan.shard();
+                let generations =
+                    self.generations(shard, range, |entry| entry.records[Signal::Metrics] > 0)?;
+                Ok((generations, self.tombstone_matcher(shard, range)))
+            })?;
             sort_and_truncate(&mut in_memory, limit_to_usize(limit).saturating_mul(2), limit_to_usize(limit));
 
             let mut seen = HashSet::default();
@@ -135,34 +140,16 @@ impl StoreReader {
         end_ms: i64,
     ) -> Result<CostEstimate, Error> {
         let Some(range) = self.retained_range(start_ms, end_ms) else { return Ok(CostEstimate::default()) };
-        let window_ms = self.core.config.window_ms.max(1);
-        let overlap = |start_ms: i64, span_ms: i64| {
-            let from = range.from_ms.max(start_ms);
-            let until = range.until_ms.saturating_add(1).min(start_ms.saturating_add(span_ms));
-            until.saturating_sub(from).max(0) as f64 / span_ms as f64
-        };
 
         let mut series = 0;
         let mut samples = 0.0;
         for handle in self.handles.iter() {
             self.check_cancel()?;
-            let (mut max_series, generations) = {
-                let shard = self.lock_shard(handle)?;
-                let ids = self.head_series_ids(&shard, matchers, range);
-                for (start_ms, window) in self.overlapping_windows(&shard.windows, range) {
-                    for memtable in
-                        window.memtables().filter(|memtable| !memtable.tables.metrics.columns.is_empty())
-                    {
-                        let matched =
-                            ids.iter().filter(|id| memtable.tables.metrics.columns.contains_key(id)).count();
-                        samples += memtable.tables.metrics.samples as f64
-                            / memtable.tables.metrics.columns.len() as f64
-                            * matched as f64
-                            * overlap(start_ms, window_ms);
-                    }
-                }
-                (ids.len(), self.generations(&shard, range, |entry| entry.records[Signal::Metrics] > 0)?)
-            };
+            let ((mut max_series, head_samples), generations) = self.scan_head(handle, |scan| {
+                let head = self.estimate_head(scan, matchers, range)?;
+                Ok((head, self.generations(scan.shard(), range, |entry| entry.records[Signal::Metrics] > 0)?))
+            })?;
+            samples += head_samples;
 
             for generation in generations {
                 let reader = self.generation_reader(generation, handle.id);
@@ -174,7 +161,7 @@ impl StoreReader {
                 let series_count = f64::from(reader.series_count()?.max(1));
                 samples += generation.1.records[Signal::Metrics] as f64 / series_count
                     * ids.len() as f64
-                    * overlap(generation.0, self.span_ms(&generation.1));
+                    * overlap(range, generation.0, self.span_ms(&generation.1));
                 // Take the maximum instead of the sum, because the windows mostly contain the same series.
                 max_series = max_series.max(ids.len());
             }
@@ -183,33 +170,63 @@ impl StoreReader {
         Ok(CostEstimate { series, samples: samples.round() as u64 })
     }
 
-    /// Returns the matching series in the head that have data in a window that overlaps the range.
-    fn head_series_ids(&self, shard: &Shard, matchers: &[Vec<Matcher>], range: TimeRange) -> RoaringBitmap {
-        let matched = self.match_head_series(shard, matchers, range);
-        matched
-            .map(|(_, ids, is_in_range)| ids.into_iter().filter(|id| is_in_range(*id)).collect())
-            .unwrap_or_default()
-    }
-
-    /// Returns the tenant's postings, the IDs of the matching series in the head, and a predicate for whether
-    /// a series has data in a window that overlaps the range. Returns `None` if no series can qualify.
-    pub(super) fn match_head_series<'s>(
+    /// Returns the number of matching series in the head that have data in a window that overlaps the range, and an
+    /// estimate of their samples in the range.
+    fn estimate_head(
         &self,
-        shard: &'s Shard,
+        scan: &mut HeadScan<'_>,
         matchers: &[Vec<Matcher>],
         range: TimeRange,
-    ) -> Option<(&'s HeadPostings, RoaringBitmap, impl Fn(u32) -> bool + use<'s>)> {
-        let memtables =
-            self.overlapping_windows(&shard.windows, range).flat_map(|(_, window)| window.memtables());
-        let columns: Vec<_> = memtables.map(|memtable| &memtable.tables.metrics.columns).collect();
-        if columns.is_empty() {
-            return None;
-        }
-        let tenant = shard.registry.find_tenant(&self.tenant)?;
-        let ids = selectors_or_all(matchers).map(|matchers| shard.registry.select(tenant, matchers)).union();
-        let is_in_range = move |id: u32| columns.iter().any(|columns| columns.contains_key(&id));
-        (!ids.is_empty()).then_some((shard.registry.postings(tenant)?, ids, is_in_range))
+    ) -> Result<(u64, f64), Error> {
+        let window_ms = self.core.config.window_ms.max(1);
+        let mut series_count = 0;
+        let mut samples = 0.0;
+
+        let ids = self.match_head_series(scan, matchers, range)?;
+        scan.visit_series(&ids, |shard, chunk| {
+            let ids: Vec<u32> =
+                chunk.map(|series| series.id).filter(|id| self.has_head_data(shard, *id, range)).collect();
+            series_count += ids.len() as u64;
+
+            for (start_ms, memtable) in self.overlapping_memtables(shard, range) {
+                let table = &memtable.tables.metrics;
+                let matched = ids.iter().filter(|id| table.columns.contains_key(id)).count();
+                let samples_per_series = table.samples as f64 / table.columns.len().max(1) as f64;
+                samples += samples_per_series * matched as f64 * overlap(range, start_ms, window_ms);
+            }
+            Ok(())
+        })?;
+        Ok((series_count, samples))
     }
+
+    /// Returns the IDs of the series in the head that match any selector, or no IDs if no memtable overlaps the range.
+    pub(super) fn match_head_series(
+        &self,
+        scan: &mut HeadScan<'_>,
+        matchers: &[Vec<Matcher>],
+        range: TimeRange,
+    ) -> Result<RoaringBitmap, Error> {
+        let mut ids = RoaringBitmap::new();
+        if self.overlapping_memtables(scan.shard(), range).next().is_some() {
+            for matchers in selectors_or_all(matchers) {
+                ids |= scan.select(matchers)?;
+            }
+        }
+        Ok(ids)
+    }
+
+    /// Returns whether a series has data in a memtable that overlaps the range.
+    pub(super) fn has_head_data(&self, shard: &Shard, id: u32, range: TimeRange) -> bool {
+        let mut memtables = self.overlapping_memtables(shard, range);
+        memtables.any(|(_, memtable)| memtable.tables.metrics.columns.contains_key(&id))
+    }
+}
+
+/// Returns the fraction of the `span_ms` after `start_ms` that is within `range`.
+fn overlap(range: TimeRange, start_ms: i64, span_ms: i64) -> f64 {
+    let from = range.from_ms.max(start_ms);
+    let until = range.until_ms.saturating_add(1).min(start_ms.saturating_add(span_ms));
+    until.saturating_sub(from).max(0) as f64 / span_ms as f64
 }
 
 /// Adds the matching series of a generation to `result` if there are few of them, and returns whether it did.

@@ -131,16 +131,15 @@ impl StoreReader {
 
         let Some(range) = self.retained_range(deletion.start_ms, deletion.end_ms) else { return Ok(false) };
         for handle in self.handles.iter() {
-            let generations = {
-                let shard = self.lock_shard(handle)?;
-                if let Some(tenant) = shard.registry.find_tenant(&self.tenant) {
-                    let selects = |selector| !shard.registry.select(tenant, selector).is_empty();
-                    if deletion.selectors.iter().any(|selector| selects(selector)) {
-                        return Ok(true);
+            let generations = self.scan_head(handle, |scan| {
+                for selector in &deletion.selectors {
+                    if !scan.select(selector)?.is_empty() {
+                        return Ok(None);
                     }
                 }
-                self.generations(&shard, range, |_| true)?
-            };
+                self.generations(scan.shard(), range, |_| true).map(Some)
+            })?;
+            let Some(generations) = generations else { return Ok(true) };
 
             for generation in generations {
                 self.check_cancel()?;

@@ -3,7 +3,7 @@
 use std::collections::hash_map::Entry;
 
 use smallvec::SmallVec;
-use tricord_model::{Labels, Matcher, Seq, SeriesPoints, allocation};
+use tricord_model::{Labels, Seq, SeriesPoints, allocation};
 
 use super::SampleSelection;
 use crate::Error;
@@ -24,6 +24,14 @@ pub(super) struct CollectedSeries {
     /// It is set only if the loaded blocks have exceeded their limit.
     pub(super) decoded: Option<Box<SampleMerger>>,
     pub(super) head: SmallVec<[SeriesPoints; 1]>,
+}
+
+/// The amounts that a [`SampleCollector`] had collected at some time.
+#[derive(Clone, Copy)]
+pub(super) struct CollectorPosition {
+    pub(super) series: usize,
+    samples: u64,
+    sample_bytes: u64,
 }
 
 /// Collects the series of one query and enforces its sample limit.
@@ -52,29 +60,36 @@ impl<'a> SampleCollector<'a> {
         Self { by_fingerprint, series, blocks, samples: 0, max_samples, max_labels, partition, head_merger }
     }
 
-    /// Returns the series of a shard's head that have samples and should be collected.
-    pub(super) fn filter_head_series<'r>(
-        &mut self,
-        registry: &'r SeriesRegistry,
-        tenant: u32,
-        matchers: &[Matcher],
-    ) -> Result<Vec<&'r HeadSeries>, Error> {
-        let mut selected = Vec::new();
-        for id in registry.select(tenant, matchers) {
-            let Some(series) = registry.get(id).filter(|series| series.memtable_count() > 0) else {
-                continue;
-            };
-            let is_wanted = self.max_labels.is_none_or(|max_labels| registry.labels(series) <= *max_labels)
-                && (!self.partition.has_bounds()
-                    || self.partition.contains(series.fingerprint, || Ok(registry.labels(series)))?);
-            if is_wanted {
-                selected.push(series);
-            }
-        }
+    pub(super) fn position(&self) -> CollectorPosition {
+        let sample_bytes = self.partition.sample_bytes;
+        CollectorPosition { series: self.series.len(), samples: self.samples, sample_bytes }
+    }
 
-        self.series.reserve(selected.len());
-        self.by_fingerprint.reserve(selected.len());
-        Ok(selected)
+    /// Discards the series that were added after `position`, and their share of the limits.
+    pub(super) fn roll_back(&mut self, position: CollectorPosition) {
+        if self.series.len() > position.series {
+            self.series.truncate(position.series);
+            self.by_fingerprint.retain(|_, index| (*index as usize) < position.series);
+        }
+        self.samples = position.samples;
+        self.partition.sample_bytes = position.sample_bytes;
+    }
+
+    pub(super) fn reserve(&mut self, series: usize) {
+        self.series.reserve(series);
+        self.by_fingerprint.reserve(series);
+    }
+
+    /// Returns whether a series in the head has samples and should be collected.
+    pub(super) fn should_collect_head(
+        &mut self,
+        registry: &SeriesRegistry,
+        series: &HeadSeries,
+    ) -> Result<bool, Error> {
+        Ok(series.memtable_count() > 0
+            && self.max_labels.is_none_or(|max_labels| registry.labels(series) <= *max_labels)
+            && (!self.partition.has_bounds()
+                || self.partition.contains(series.fingerprint, || Ok(registry.labels(series)))?))
     }
 
     pub(super) fn should_collect(&self, labels: &Labels) -> bool {

@@ -8,8 +8,11 @@ use crate::Error;
 use crate::manifest::ManifestEntry;
 use crate::metrics::column::SeriesColumn;
 use crate::metrics::merge::SampleMerger;
+use crate::metrics::registry::HeadSeries;
 use crate::metrics::scratch_file::ScratchFileReader;
+use crate::reader::head_scan::{HeadScan, SeriesChunk};
 use crate::reader::{StoreReader, TimeRange};
+use crate::shard::Shard;
 use crate::shard::handle::ShardHandle;
 use crate::signal::Signal;
 use crate::tombstone::TombstoneMatcher;
@@ -18,8 +21,7 @@ use crate::tombstone::TombstoneMatcher;
 const SERIES_PER_LOOKUP: usize = 64;
 
 impl StoreReader {
-    /// Collects the samples in a shard's head, and appends the shard's generations to `generations` under the
-    /// same lock.
+    /// Collects the samples in a shard's head, and appends the shard's generations to `generations`.
     pub(super) fn select_head(
         &self,
         handle: &ShardHandle,
@@ -28,33 +30,67 @@ impl StoreReader {
         generations: &mut Vec<(i64, ManifestEntry)>,
         collector: &mut SampleCollector<'_>,
     ) -> Result<TombstoneMatcher, Error> {
-        let shard = self.lock_shard(handle)?;
-        self.add_generations(&shard, range, |entry| entry.records[Signal::Metrics] > 0, generations)?;
-        let deletes = self.tombstone_matcher(&shard, range);
+        let start = collector.position();
+        self.scan_head(handle, |scan| {
+            scan.run_detached(collector.series.len() - start.series, || collector.roll_back(start))?;
+            if self.overlapping_memtables(scan.shard(), range).next().is_some() {
+                self.collect_head_samples(scan, matchers, range, collector)?;
+            }
 
-        let windows = self.overlapping_windows(&shard.windows, range);
-        let memtables: SmallVec<[_; 4]> = windows
-            .flat_map(|(window_ms, window)| window.memtables().map(move |memtable| (window_ms, memtable)))
-            .collect();
-        if memtables.is_empty() {
-            return Ok(deletes);
+            let shard = scan.shard();
+            self.add_generations(shard, range, |entry| entry.records[Signal::Metrics] > 0, generations)?;
+            Ok(self.tombstone_matcher(shard, range))
+        })
+    }
+
+    fn collect_head_samples(
+        &self,
+        scan: &mut HeadScan<'_>,
+        matchers: &[Matcher],
+        range: TimeRange,
+        collector: &mut SampleCollector<'_>,
+    ) -> Result<(), Error> {
+        let mut ids = scan.select(matchers)?;
+        scan.retain_series(&mut ids, |registry, series| collector.should_collect_head(registry, series))?;
+        if ids.is_empty() {
+            return Ok(());
         }
-        let Some(tenant) = shard.registry.find_tenant(&self.tenant) else { return Ok(deletes) };
 
-        let selected = collector.filter_head_series(&shard.registry, tenant, matchers)?;
+        // Growing the collector moves the series of the previous shards.
+        scan.run_detached(collector.series.len(), || collector.reserve(ids.len() as usize))?;
+        scan.visit_series(&ids, |shard, chunk| self.read_chunk(shard, chunk, range, collector))
+    }
 
+    fn read_chunk(
+        &self,
+        shard: &Shard,
+        mut chunk: SeriesChunk<'_>,
+        range: TimeRange,
+        collector: &mut SampleCollector<'_>,
+    ) -> Result<(), Error> {
+        let memtables: SmallVec<[_; 4]> = self.overlapping_memtables(shard, range).collect();
         let mut file_reader = ScratchFileReader::default();
-        let mut columns = Vec::new();
+        let mut group: SmallVec<[&HeadSeries; SERIES_PER_LOOKUP]> = SmallVec::new();
+        let mut columns: Vec<Option<(i64, SeriesColumn<'_>)>> = Vec::new();
+
         // Series IDs and the memtables of a window are both in WAL order.
-        for chunk in selected.chunks(SERIES_PER_LOOKUP) {
+        loop {
+            group.clear();
+            group.extend(chunk.by_ref().take(SERIES_PER_LOOKUP));
+            if group.is_empty() {
+                return Ok(());
+            }
+
             columns.clear();
-            for series in chunk {
+            for series in &group {
                 columns.extend(memtables.iter().map(|(window_ms, memtable)| {
                     Some((*window_ms, memtable.tables.metrics.columns.get(&series.id)?))
                 }));
             }
+            chunk.charge_samples(columns.iter().flatten().map(|(_, column)| column.len()).sum());
 
-            for (series, columns) in chunk.iter().zip(columns.chunks(memtables.len())) {
+            // A flush may have removed all memtables since the series were selected.
+            for (series, columns) in group.iter().zip(columns.chunks(memtables.len().max(1))) {
                 let points =
                     self.read_columns(columns, &mut collector.head_merger, &mut file_reader, range)?;
                 if points.is_empty() {
@@ -70,7 +106,6 @@ impl StoreReader {
                     .push(points);
             }
         }
-        Ok(deletes)
     }
 
     /// Decodes the head columns of one series, each with the start of its window, into one buffer.
