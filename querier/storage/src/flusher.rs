@@ -175,8 +175,9 @@ impl Flusher {
     fn flush_window(&self, window_ms: i64, batch: &mut FlushBatch) -> Result<(), Error> {
         let handles = self.core.handles();
         loop {
+            let select = |shard: &Shard| shard.prepare_flush(window_ms);
             let mut flushes: Vec<ShardFlush> =
-                handles.iter().filter_map(|handle| handle.state.read().prepare_flush(window_ms)).collect();
+                handles.iter().filter_map(|handle| ShardFlush::prepare(handle, select)).collect();
             if flushes.is_empty() {
                 return Ok(());
             }
@@ -206,8 +207,8 @@ impl Flusher {
         let mut bytes = 0;
 
         for handle in self.core.handles() {
-            let flush = backfill::prepare_flush(&self.core, &handle.state.read(), start_ms, windows);
-            let Some(mut flush) = flush else { continue };
+            let select = |shard: &Shard| backfill::prepare_flush(&self.core, shard, start_ms, windows);
+            let Some(mut flush) = ShardFlush::prepare(&handle, select) else { continue };
             self.choose_classes(&mut flush.job)?;
             if !backfill::is_length_allowed(&self.core, &flush, windows, now_ms) {
                 continue;

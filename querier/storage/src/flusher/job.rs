@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use parking_lot::RwLockReadGuard;
 use roaring::RoaringBitmap;
 use tricord_model::{Seq, Tenant};
 
@@ -12,6 +13,7 @@ use crate::log_block::LogBlockVersion;
 use crate::manifest::{MAX_GENERATION_WINDOWS, ManifestEntry, manifest_entry_pair};
 use crate::metrics::label_sets::LabelSnapshot;
 use crate::shard::Shard;
+use crate::shard::handle::{MAX_COST_PER_LOCK, ShardHandle};
 use crate::shard::memtable::{MemTable, SignalTables};
 use crate::signal::RecordCounts;
 use crate::traces::rollup::ExistingSpans;
@@ -34,23 +36,55 @@ pub(super) struct ShardFlush {
 }
 
 impl ShardFlush {
-    /// Prepares the flush of `memtables` to a generation that starts at `window_ms`.
+    /// Returns the flush that `select` chooses, with its tenants and the labels of its series. The caller holds the
+    /// flush lock.
+    pub(super) fn prepare(handle: &ShardHandle, select: impl Fn(&Shard) -> Option<Self>) -> Option<Self> {
+        let version = |shard: &Shard| (shard.removals, shard.registry.version());
+        let mut shard = handle.state.read();
+        let version_before = version(&shard);
+        let mut flush = select(&shard)?;
+        flush.copy_labels(&mut shard, MAX_COST_PER_LOCK);
+
+        // A delete may have removed series, or a compaction of the registry may have renumbered their labels. Both
+        // are rare, so the second attempt keeps the lock.
+        if version(&shard) != version_before {
+            flush = select(&shard)?;
+            flush.copy_labels(&mut shard, usize::MAX);
+        }
+
+        let event_tenant_ids =
+            flush.memtables.iter().flat_map(|(_, memtable)| memtable.tables.event_tenant_ids());
+        let tenant_ids: BTreeSet<u32> = event_tenant_ids.chain(flush.series.keys().copied()).collect();
+        let with_name = |id| Some((id, shard.registry.tenant_name(id)?.clone()));
+        flush.job.tenants = tenant_ids.into_iter().filter_map(with_name).collect();
+        Some(flush)
+    }
+
+    /// Copies the labels of the memtables' series, and lets waiting writers in after every `series_per_lock`.
+    fn copy_labels(&mut self, shard: &mut RwLockReadGuard<'_, Shard>, series_per_lock: usize) {
+        let mut seen = RoaringBitmap::new();
+        let ids = self.memtables.iter().flat_map(|(_, memtable)| memtable.tables.metrics.columns.keys());
+
+        for (count, id) in (1_usize..).zip(ids) {
+            if count.is_multiple_of(series_per_lock) {
+                RwLockReadGuard::bump(shard);
+            }
+            if seen.insert(*id)
+                && let Some(series) = shard.registry.get(*id)
+            {
+                let snapshot = self.series.entry(series.tenant).or_default();
+                snapshot.add(*id, shard.registry.label_sets(series.tenant), series.labels);
+            }
+        }
+    }
+
+    /// Creates the flush of `memtables` to a generation that starts at `window_ms`, for [`ShardFlush::prepare`].
     pub(super) fn new(
         shard: &Shard,
         window_ms: i64,
         memtables: Vec<(i64, Arc<MemTable>)>,
         through: Seq,
     ) -> Self {
-        let mut series = BTreeMap::new();
-        let mut seen = RoaringBitmap::new();
-        let mut tenant_ids = BTreeSet::new();
-        for (_, memtable) in &memtables {
-            memtable.tables.metrics.collect_labels(&shard.registry, &mut seen, &mut series);
-            tenant_ids.extend(memtable.tables.event_tenant_ids());
-        }
-        tenant_ids.extend(series.keys());
-        let with_name = |id| Some((id, shard.registry.tenant_name(id)?.clone()));
-
         let longest_ms = shard.window_len_ms().saturating_mul(MAX_GENERATION_WINDOWS as i64);
         let covers = |start_ms: i64, entry: &ManifestEntry| {
             start_ms.saturating_add(shard.window_len_ms().saturating_mul(i64::from(entry.window_count)))
@@ -65,13 +99,20 @@ impl ShardFlush {
         let job = FlushJob {
             shard: shard.id,
             window_ms,
-            tenants: tenant_ids.into_iter().filter_map(with_name).collect(),
+            tenants: BTreeMap::new(),
             existing_generations,
             window_len_ms: shard.window_len_ms(),
             classes: BTreeMap::new(),
             tombstones: shard.tombstones.up_to(through),
         };
-        Self { job, memtables, through, has_more: false, series, existing_spans: BTreeMap::new() }
+        Self {
+            job,
+            memtables,
+            through,
+            has_more: false,
+            series: BTreeMap::new(),
+            existing_spans: BTreeMap::new(),
+        }
     }
 
     /// Returns the number of samples in the memtables, including duplicates.

@@ -1,6 +1,5 @@
 //! The in-memory samples and exemplars of one window, by series.
 
-use std::collections::BTreeMap;
 use std::path::Path;
 
 use roaring::RoaringBitmap;
@@ -8,7 +7,6 @@ use tricord_model::codec::{Reader, Writer};
 use tricord_model::{Exemplar, Sample};
 
 use super::columns::MemtableColumns;
-use super::label_sets::LabelSnapshot;
 use super::registry::SeriesRegistry;
 use super::scratch_file::ScratchFileReader;
 use crate::Error;
@@ -144,21 +142,6 @@ impl MetricsTable {
         let samples = input.u64()?;
         let catalog = CatalogBuilder::decode_checkpoint(input, |tenant| registry.intern_tenant(tenant))?;
         Ok(Self { columns, samples, catalog })
-    }
-
-    /// Adds the IDs and labels of the table's series to `snapshots`, by tenant number. Skips the series
-    /// in `seen`, and adds the others to it.
-    pub(crate) fn collect_labels(
-        &self,
-        registry: &SeriesRegistry,
-        seen: &mut RoaringBitmap,
-        snapshots: &mut BTreeMap<u32, LabelSnapshot>,
-    ) {
-        for id in self.columns.keys().filter(|id| seen.insert(**id)) {
-            let Some(series) = registry.get(*id) else { continue };
-            let snapshot = snapshots.entry(series.tenant).or_default();
-            snapshot.add(*id, registry.label_sets(series.tenant), series.labels);
-        }
     }
 }
 
