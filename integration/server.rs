@@ -4,6 +4,7 @@ mod check_files;
 pub(crate) mod demo;
 mod heavy_queries;
 mod help;
+mod large_target;
 mod long_aggregations;
 pub(crate) mod manual;
 pub(crate) mod memory;
