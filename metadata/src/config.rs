@@ -138,11 +138,9 @@ impl Config {
             );
         }
         if self.heartbeat_interval.is_zero()
-            || self.election_timeout.as_millis() < self.heartbeat_interval.as_millis() * 3
+            || self.election_timeout.as_millis() <= self.heartbeat_interval.as_millis()
         {
-            return invalid(
-                "heartbeat_interval must be positive, and election_timeout at least three times as long",
-            );
+            return invalid("heartbeat_interval must be positive, and election_timeout must be longer");
         }
 
         validate_bootstrap(&self.bootstrap_params(String::new()))
