@@ -147,6 +147,11 @@ impl RulerLeaseManager {
             return self.response(groups, self.lease / 4);
         }
 
+        // A ruler that was removed still reports its expired leases, which must not win against the current ones.
+        if registered.is_none() && request.file_groups.is_some() && !self.have_all_reported(state) {
+            return self.response(Vec::new(), FAST_RETRY_DELAY);
+        }
+
         let file_groups = match &request.file_groups {
             Some(groups) => FileGroups::Listed(groups.ids.iter().copied().collect()),
             None => FileGroups::ByBucket,
@@ -178,6 +183,13 @@ impl RulerLeaseManager {
         self.response(buckets, next_request_delay)
     }
 
+    /// Returns whether every registered ruler has requested leases in this term.
+    fn have_all_reported(&self, state: &ClusterState) -> bool {
+        state.rules.rulers.keys().all(|id| {
+            self.last_requests.get(id).is_some_and(|last| !matches!(last.file_groups, FileGroups::Unreported))
+        })
+    }
+
     /// Grants a ruler leases on those of its file groups that are in its `buckets`, or that the owners of their
     /// buckets do not have.
     fn grant_file_groups(
@@ -200,10 +212,10 @@ impl RulerLeaseManager {
         }
 
         let mut owners: BTreeMap<u32, &FileGroups> = BTreeMap::new();
-        let mut have_all_reported = true;
+        let have_all_reported = self.have_all_reported(state);
         for (id, ruler) in &state.rules.rulers {
             match self.last_requests.get(id).map(|last| &last.file_groups) {
-                None | Some(FileGroups::Unreported) => have_all_reported = false,
+                None | Some(FileGroups::Unreported) => {}
                 Some(groups) => owners.extend(ruler.buckets.keys().map(|bucket| (*bucket, groups))),
             }
         }

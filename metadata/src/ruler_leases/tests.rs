@@ -390,6 +390,19 @@ fn a_file_group_is_leased_to_one_of_the_rulers_that_have_it() {
 }
 
 #[test]
+fn an_expired_lease_on_a_file_group_is_not_renewed_by_a_new_leader() {
+    let mut fixture = Fixture::new();
+    fixture.files = BTreeMap::from([("a", vec![RULE_BUCKETS]), ("b", vec![RULE_BUCKETS])]);
+    fixture.advance(2 * LEASE_MS, &["a"]);
+    fixture.advance(5 * LEASE_MS, &["b"]);
+
+    fixture.term += 1;
+    fixture.advance(100, &["a", "b"]);
+    let is_holder = |ruler: &str| fixture.leases[ruler].lease(RULE_BUCKETS, fixture.now).is_some();
+    assert!(!is_holder("a") && is_holder("b"));
+}
+
+#[test]
 fn new_owner_waits_for_old_lease_unless_released() {
     let mut fixture = Fixture::new();
     fixture.advance(200, &["a"]);
