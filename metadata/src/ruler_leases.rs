@@ -15,7 +15,8 @@
 //!   empty list means that there are no leases.
 //!
 //! The holder of a lease also sends notifications. A ruler that can decrypt fewer receivers than another one therefore
-//! gets no renewals of buckets, and is removed like a ruler that has died.
+//! gets no renewals of buckets, and is removed like a ruler that has died. So does a ruler without notification files
+//! while another one has them.
 //!
 //! Only some rulers may have a group from a file, so each such group has its own lease. The owner of the group's
 //! bucket gets it if it has the group. Otherwise the first ruler that requests the lease gets and keeps it. A new
@@ -43,7 +44,18 @@ struct LastRequest {
     time: Instant,
     address: String,
     unusable_receivers: u32,
+    has_notification_files: Option<bool>,
     file_groups: FileGroups,
+}
+
+impl LastRequest {
+    /// Returns whether this ruler can send notifications that the sender of `request` cannot.
+    fn is_preferred_to(&self, request: &pb::LeaseRulesRequest) -> bool {
+        let has_missing_files =
+            self.has_notification_files == Some(true) && request.has_notification_files == Some(false);
+        self.unusable_receivers < request.unusable_receivers
+            || (self.unusable_receivers == request.unusable_receivers && has_missing_files)
+    }
 }
 
 /// The file groups that a ruler has.
@@ -142,7 +154,7 @@ impl RulerLeaseManager {
         if let Some(last) = self.last_requests.get_mut(&request.ruler) {
             last.unusable_receivers = unusable_receivers;
         }
-        if self.last_requests.values().any(|other| other.unusable_receivers < unusable_receivers) {
+        if self.last_requests.values().any(|other| other.is_preferred_to(request)) {
             let groups = self.grant_file_groups(state, request, &[], now);
             return self.response(groups, self.lease / 4);
         }
@@ -156,8 +168,13 @@ impl RulerLeaseManager {
             Some(groups) => FileGroups::Listed(groups.ids.iter().copied().collect()),
             None => FileGroups::ByBucket,
         };
-        let last =
-            LastRequest { time: now, address: request.address.clone(), unusable_receivers, file_groups };
+        let last = LastRequest {
+            time: now,
+            address: request.address.clone(),
+            unusable_receivers,
+            has_notification_files: request.has_notification_files,
+            file_groups,
+        };
         self.last_requests.insert(request.ruler.clone(), last);
 
         let mut next_request_delay = if registered.is_some() { self.lease / 4 } else { FAST_RETRY_DELAY };
@@ -268,6 +285,7 @@ impl RulerLeaseManager {
                     time: now,
                     address: ruler.address.clone(),
                     unusable_receivers: 0,
+                    has_notification_files: None,
                     file_groups: FileGroups::Unreported,
                 };
                 self.last_requests.entry(id.clone()).or_insert_with(assumed);

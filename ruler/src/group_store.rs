@@ -29,6 +29,7 @@ pub struct ClusterGroupStore {
     own_address: String,
     scheme: &'static str,
     unusable_receivers: Arc<AtomicU32>,
+    has_notification_files: bool,
     files: RwLock<GroupMap>,
     /// The IDs of `files`, for lease requests.
     file_group_ids: watch::Sender<Vec<u32>>,
@@ -58,14 +59,21 @@ struct StoredGroups {
 }
 
 impl ClusterGroupStore {
-    /// Creates an empty store. Other rulers reach this process at `scheme://own_address`.
+    /// Creates an empty store. Other rulers reach this process at `scheme://own_address`. Without notification
+    /// files, the process leaves the buckets to the rulers that have some.
     #[must_use]
-    pub fn new(cluster: ClusterHandle, own_address: String, scheme: &'static str) -> Self {
+    pub fn new(
+        cluster: ClusterHandle,
+        own_address: String,
+        scheme: &'static str,
+        has_notification_files: bool,
+    ) -> Self {
         Self {
             cluster,
             own_address,
             scheme,
             unusable_receivers: Arc::default(),
+            has_notification_files,
             files: RwLock::default(),
             file_group_ids: watch::Sender::default(),
             objects: RwLock::default(),
@@ -164,7 +172,12 @@ impl ClusterGroupStore {
             return;
         }
         let file_groups = self.file_group_ids.subscribe();
-        match self.cluster.start_rule_leases(&self.own_address, self.unusable_receivers(), file_groups) {
+        match self.cluster.start_rule_leases(
+            &self.own_address,
+            self.unusable_receivers(),
+            self.has_notification_files,
+            file_groups,
+        ) {
             Ok(leases) => *self.leases.write() = Some(leases),
             Err(error) => {
                 tracing::error!(%error, "failed to request rule group leases; this process will not evaluate rules")

@@ -63,7 +63,12 @@ pub(super) fn start(
 ) -> Result<Router> {
     let RulerFiles { files, alerting, notifications } = ruler_files;
     let scheme = if process.client_auth.has_tls() { "https" } else { "http" };
-    let groups = Arc::new(ClusterGroupStore::new(cluster.clone(), address.http.clone(), scheme));
+    let groups = Arc::new(ClusterGroupStore::new(
+        cluster.clone(),
+        address.http.clone(),
+        scheme,
+        notifications.is_some(),
+    ));
     let sender = AlertSender::new(
         QueueOptions { drain_timeout: DRAIN_TIMEOUT, ..QueueOptions::default() },
         &process.metrics,

@@ -275,6 +275,7 @@ struct Fixture {
     now: Instant,
     leases: BTreeMap<&'static str, RuleBuckets>,
     without_key: Vec<&'static str>,
+    has_notification_files: BTreeMap<&'static str, bool>,
     /// The file groups of each ruler. A ruler without an entry behaves like 0.3.0.
     files: BTreeMap<&'static str, Vec<u32>>,
 }
@@ -289,6 +290,7 @@ impl Fixture {
             now,
             leases: BTreeMap::new(),
             without_key: Vec::new(),
+            has_notification_files: BTreeMap::new(),
             files: BTreeMap::new(),
         }
     }
@@ -300,6 +302,7 @@ impl Fixture {
             held: leases.to_proto(),
             leaving,
             unusable_receivers: self.without_key.contains(&ruler).into(),
+            has_notification_files: self.has_notification_files.get(ruler).copied(),
             file_groups: self.files.get(ruler).map(|ids| pb::FileGroups { ids: ids.clone() }),
             ..Default::default()
         };
@@ -339,6 +342,24 @@ fn a_ruler_without_the_secret_key_has_leases_only_if_no_live_ruler_has_the_key()
     check(&mut fixture, &["a", "b"], &[128, 128]);
     fixture.without_key = vec!["a"];
     check(&mut fixture, &["a", "b"], &[0, 256]);
+}
+
+#[test]
+fn a_ruler_without_notification_files_has_buckets_only_if_no_live_ruler_has_them() {
+    let mut fixture = Fixture::new();
+    fixture.has_notification_files = BTreeMap::from([("a", false), ("b", true)]);
+    fixture.files = BTreeMap::from([("a", Vec::new()), ("b", Vec::new())]);
+    fixture.advance(5 * LEASE_MS, &["a", "b"]);
+    assert_eq!((fixture.bucket_count("a"), fixture.bucket_count("b")), (0, 256));
+
+    // A new leader moves no buckets, even if the ruler without the files reports first.
+    fixture.term += 1;
+    fixture.advance(200, &["a"]);
+    assert_eq!(Vec::from_iter(fixture.state.rules.rulers.keys()), ["b"]);
+
+    // An earlier version does not report its files, so it shares the buckets.
+    fixture.advance(5 * LEASE_MS, &["a", "c"]);
+    assert_eq!((fixture.bucket_count("a"), fixture.bucket_count("c")), (128, 128));
 }
 
 #[test]

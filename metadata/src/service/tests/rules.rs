@@ -73,9 +73,10 @@ async fn rulers_share_buckets_and_renew_without_writes() {
     let (mut fixture, cluster) = Fixture::with_rules().await;
     let all = RULE_BUCKETS as usize;
     let no_files = || tokio::sync::watch::channel(Vec::new()).1;
-    let first = cluster.start_rule_leases("p1:1", std::sync::Arc::default(), no_files()).unwrap();
+    let first = cluster.start_rule_leases("p1:1", std::sync::Arc::default(), false, no_files()).unwrap();
     wait_for_buckets(&first, all).await;
-    let second = fixture.client().start_rule_leases("p2:1", std::sync::Arc::default(), no_files()).unwrap();
+    let second =
+        fixture.client().start_rule_leases("p2:1", std::sync::Arc::default(), false, no_files()).unwrap();
     wait_for_buckets(&second, all / 2).await;
     wait_for_buckets(&first, all / 2).await;
     let groups = cluster.rule_groups(TIMEOUT).await.unwrap();

@@ -99,6 +99,7 @@ pub(super) struct LeaseRenewer {
     ruler_id: String,
     address: String,
     unusable_receivers: Arc<AtomicU32>,
+    has_notification_files: bool,
     file_groups: watch::Receiver<Vec<u32>>,
     /// Whether the last request failed.
     is_failing: Arc<AtomicBool>,
@@ -110,6 +111,7 @@ impl LeaseRenewer {
         members: MemberClient,
         address: &str,
         unusable_receivers: Arc<AtomicU32>,
+        has_notification_files: bool,
         file_groups: watch::Receiver<Vec<u32>>,
     ) -> Self {
         Self {
@@ -118,6 +120,7 @@ impl LeaseRenewer {
             ruler_id: Uuid::new_v4().simple().to_string(),
             address: address.to_owned(),
             unusable_receivers,
+            has_notification_files,
             file_groups,
             is_failing: Arc::default(),
         }
@@ -220,6 +223,7 @@ impl LeaseRenewer {
             held: held.to_proto(),
             leaving,
             unusable_receivers: self.unusable_receivers.load(Ordering::Relaxed),
+            has_notification_files: Some(self.has_notification_files),
             file_groups: Some(pb::FileGroups { ids: file_groups.clone() }),
         };
         let rpc = |member: Arc<dyn Metadata>| {

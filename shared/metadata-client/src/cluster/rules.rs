@@ -119,8 +119,9 @@ impl ClusterHandle {
     /// Joins the processes that evaluate rules and starts acquiring leases. `address` is the `host:port` at
     /// which other processes can query this process's rules. Buckets are spread evenly over the live
     /// processes, and a bucket is never leased to two processes at the same time. This process gets
-    /// none while another one has fewer `unusable_receivers`. `file_groups` has the [`RuleKey::file_group_id`] of
-    /// each group that this process has loaded from a file. Must be called within a Tokio runtime.
+    /// none while another one has fewer `unusable_receivers`, or has notification files while this one has none.
+    /// `file_groups` has the [`RuleKey::file_group_id`] of each group that this process has loaded from a file. Must
+    /// be called within a Tokio runtime.
     ///
     /// # Errors
     /// `Unavailable` if the shard map is fixed, because there is no metadata service to grant leases.
@@ -128,10 +129,19 @@ impl ClusterHandle {
         &self,
         address: &str,
         unusable_receivers: Arc<AtomicU32>,
+        has_notification_files: bool,
         file_groups: watch::Receiver<Vec<u32>>,
     ) -> Result<RuleLeases, Error> {
         let members = self.members()?.fork(ATTEMPT_TIMEOUT);
-        Ok(LeaseRenewer::new(self.clone(), members, address, unusable_receivers, file_groups).start())
+        Ok(LeaseRenewer::new(
+            self.clone(),
+            members,
+            address,
+            unusable_receivers,
+            has_notification_files,
+            file_groups,
+        )
+        .start())
     }
 
     /// Waits for the first shard map and returns its cluster ID. Requests carry the ID so that they cannot
