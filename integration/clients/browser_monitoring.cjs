@@ -46,7 +46,7 @@ function renderPage() {
       function buy() {
         // INP ignores fast interactions.
         for (const start = performance.now(); performance.now() - start < 60; );
-        fetch("/api/cart").then(() => Promise.reject(new RangeError("out of stock")));
+        fetch("/api/cart?key=secret").then(() => Promise.reject(new RangeError("out of stock")));
         throw new TypeError("no price");
       }
     </script>`;
@@ -133,12 +133,17 @@ function postFromPage(page, url, token) {
 async function checkDocumentedQueries(page) {
   const [lcpByPage, errorsByPage] = codeBlocks("logql");
   const [pageLoads, backendRequests] = codeBlocks("traceql");
-  await page.goto(`${origin}/products/42`);
+  await page.goto(`${origin}/products/42?token=secret#secret`);
   await expectVitals("/products/:id", ["FCP", "TTFB"]);
   await page.click("button");
   await expectLabelValues(errorsByPage, "exception_type", ["RangeError", "TypeError"]);
+  const cleanErrors = '{service_name="storefront"} | event_name="exception" | exception_stacktrace!~"(?s).*secret.*"';
+  const cleanErrorsByType = `sum by (exception_type) (count_over_time(${cleanErrors} [1h]))`;
+  await expectLabelValues(cleanErrorsByType, "exception_type", ["RangeError", "TypeError"]);
   await expectTrace(pageLoads, "backend");
   await expectTrace(backendRequests, "storefront");
+  await expectTrace(`{ name = "documentLoad" && span.url.full = "${origin}/products/42" }`, "backend");
+  await expectTrace(`{ kind = client && span.url.full = "${origin}/api/cart" }`, "storefront");
   // CLS and INP are reported only when the visitor leaves.
   await page.goto("about:blank");
   await expectVitals("/products/:id", ["CLS", "FCP", "INP", "LCP", "TTFB"]);
