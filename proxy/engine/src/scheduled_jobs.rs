@@ -20,6 +20,8 @@ pub const MAX_PAYLOAD_BYTES: usize = MAX_ENTRY_BYTES - size_of::<i64>();
 pub const JOURNAL_RETENTION_MS: i64 = 86_400_000;
 /// The stream with an entry at the end of each completed period.
 const PROGRESS_STREAM: &str = "progress";
+/// The stream with an entry for each time that the job ran while its progress was far in the past.
+const LATE_RUN_STREAM: &str = "late-run";
 /// The stream with an entry for each time that the retention was shortened.
 const SHORTENED_STREAM: &str = "retention-shortened";
 /// The grace period to assume for data nodes of release 0.2.0, which do not report theirs.
@@ -149,8 +151,14 @@ impl JobStore<'_> {
     /// If the job's shard is unavailable.
     #[tricord_runtime::boxed_future]
     pub async fn save_progress(&self, time_ms: i64) -> Result<(), Error> {
-        let entry = JournalEntry { time_ms, body: Bytes::from_static(b"done") };
-        self.journal()?.append(PROGRESS_STREAM, &entry).await
+        let entry = |time_ms| JournalEntry { time_ms, body: Bytes::from_static(b"done") };
+
+        // To a process without the rule, a job with old progress would otherwise seem to be removed.
+        let now_ms = tricord_runtime::now_ms();
+        if now_ms.saturating_sub(time_ms) > JOURNAL_RETENTION_MS / 2 {
+            self.journal()?.append(LATE_RUN_STREAM, &entry(now_ms)).await?;
+        }
+        self.journal()?.append(PROGRESS_STREAM, &entry(time_ms)).await
     }
 
     /// Stores the job's [`JobInfo`], without which its journal never expires.
@@ -224,8 +232,8 @@ fn new_context(engine: &Engine, tenant: &Tenant) -> QueryContext {
 }
 
 /// Deletes the expired results of a tenant's jobs. A job that is not in `retentions_ms` is removed completely
-/// once all its results have expired. If `retentions_ms` is empty, the caller holds no lease and may not know the
-/// tenant's rules, so only tables expire.
+/// once all its results have expired and no other process runs it. If `retentions_ms` is empty, the caller holds no
+/// lease and may not know the tenant's rules, so only tables expire.
 ///
 /// # Errors
 /// The last error, after all jobs have been tried.
@@ -294,8 +302,9 @@ async fn expire_job(
 
     let cutoff_ms = now_ms.saturating_sub(job.retention_ms).saturating_sub(job.max_interval_ms);
     let progress_ms = journal.last_time_ms(PROGRESS_STREAM, i64::MAX).await?.unwrap_or(0);
+    let late_run_ms = journal.last_time_ms(LATE_RUN_STREAM, i64::MAX).await?.unwrap_or(0);
 
-    if !is_active && progress_ms < cutoff_ms {
+    if !is_active && progress_ms.max(late_run_ms) < cutoff_ms {
         journal.delete_before(now_ms).await?;
         return documents::remove(engine, context, DOCUMENT_KIND, &job.id).await.map(drop);
     }
