@@ -68,6 +68,8 @@ impl JoinerCopies {
 
         copy.is_sending = true;
         copy.has_started = false;
+        // The new snapshot gets its own pin. Attempts that fail before that must not keep the old one alive.
+        copy.wal_pin = None;
         if let Some(reason) = copy.restart_reason.take() {
             copy.report.restarts = copy.report.restarts.saturating_add(1);
             copy.report.restart_reason = reason;
@@ -167,6 +169,11 @@ mod tests {
 
         assert!(copies.try_begin(node));
         assert_eq!(copies.reports()[0].restarts, 1);
+        copies.record_snapshot(node, pin.clone(), 0);
+        copies.finish(node, 1_600_000, None);
+        assert!(copies.try_begin(node));
+        assert!(!is_pinned_at(1_600, 7), "a new attempt does not need the WAL after the earlier snapshot");
+
         copies.finish(node, 1_600_000, None);
         copies.release_wal(1_600_000, &BTreeMap::new());
         assert!(copies.reports().is_empty());
