@@ -12,7 +12,7 @@ use futures::StreamExt;
 use tokio::runtime::Handle;
 use tokio::sync::OwnedSemaphorePermit;
 use tricord_model::{Epoch, NodeId, Seq, ShardId};
-use tricord_replication::{LogPosition, SnapshotVerdict};
+use tricord_replication::{HeartbeatReceiver, LogPosition, SnapshotVerdict};
 use tricord_runtime::blocking;
 use tricord_storage::{StagedSnapshot, WalPosition};
 use tricord_wire::proto::datanode as pb;
@@ -30,6 +30,8 @@ pub(super) struct IncomingSnapshot {
     staged: StagedSnapshot,
     received_bytes: u64,
     last_chunk_at: Instant,
+    /// The session of the sender's heartbeats at the last chunk.
+    sender_session: Option<u64>,
     _install_permit: OwnedSemaphorePermit,
 }
 
@@ -140,6 +142,7 @@ impl ReplicaManager {
                     staged: self.store.stage_snapshot(handle.id)?,
                     received_bytes: 0,
                     last_chunk_at: Instant::now(),
+                    sender_session: None,
                     _install_permit: permit,
                 }
             }
@@ -147,6 +150,7 @@ impl ReplicaManager {
         };
 
         incoming.push(handle, header.offset, &chunk.data)?;
+        incoming.sender_session = self.sender_session(header);
         let is_resumable = header.transfer_id != 0;
         while !chunk.last {
             if is_resumable {
@@ -204,6 +208,10 @@ impl ReplicaManager {
         Ok(())
     }
 
+    fn sender_session(&self, header: &pb::SnapshotHeader) -> Option<u64> {
+        self.heartbeat_receivers.lock().get(&NodeId(header.from_node)).map(HeartbeatReceiver::session)
+    }
+
     /// Discards a resumable transfer when its sender can no longer continue it. Returns when the transfer has ended.
     async fn discard_when_abandoned(self: Arc<Self>, handle: Arc<ReplicaHandle>, header: pb::SnapshotHeader) {
         loop {
@@ -213,8 +221,13 @@ impl ReplicaManager {
                 return;
             }
 
-            let is_idle =
-                slot.as_ref().is_some_and(|incoming| incoming.last_chunk_at.elapsed() > COPY_IDLE_TIMEOUT);
+            // A restarted sender has lost the transfer, and its new ones wait for the permit.
+            let is_idle = slot.as_ref().is_some_and(|incoming| {
+                let has_restarted = incoming.sender_session.is_some()
+                    && incoming.sender_session != self.sender_session(&header);
+                let limit = if has_restarted { ABANDONMENT_CHECK_INTERVAL } else { COPY_IDLE_TIMEOUT };
+                incoming.last_chunk_at.elapsed() > limit
+            });
             let is_wanted = handle.inspect_machine(|machine| {
                 let view = machine.view();
                 view.primary == Some(NodeId(header.from_node)) && view.joining.contains(&self.node)

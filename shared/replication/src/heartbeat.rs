@@ -74,6 +74,12 @@ pub struct HeartbeatReceiver {
 }
 
 impl HeartbeatReceiver {
+    /// Returns the session of the peer's latest heartbeat. It changes when the peer restarts.
+    #[must_use]
+    pub fn session(&self) -> u64 {
+        self.session
+    }
+
     /// Records that this process acks a heartbeat at `now_ms`. Returns the send time of the earlier ack that
     /// the heartbeat confirms, if this process (`local_session`) sent it.
     pub fn record_heartbeat(
