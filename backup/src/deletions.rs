@@ -12,8 +12,7 @@ use tricord_wire::proto::metadata::DeleteTenantRequest;
 use tricord_wire::proto::metadata::delete_tenant_request::Action;
 
 use crate::manifest::BackupManifest;
-use crate::manifest_cache::ManifestCache;
-use crate::ordering::sort_by_data;
+use crate::manifest_cache::{ManifestCache, sort_by_data};
 use crate::progress::ProgressReporter;
 use crate::repository::{BackupDirectory, list_backups};
 

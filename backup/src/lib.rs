@@ -19,11 +19,11 @@ mod deletions;
 mod manifest;
 mod manifest_cache;
 mod node_status;
-mod ordering;
 mod parts;
 mod progress;
 mod repository;
 mod restore;
+mod selection;
 mod verification;
 
 pub use check::{BackupFinding, CheckSummary, check_backups, is_backup};

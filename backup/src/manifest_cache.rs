@@ -1,4 +1,5 @@
-//! Cache of the manifests in a location, so that one backup run downloads each of them once.
+//! Cache of the manifests in a location, so that one backup run downloads each of them once, and the order of
+//! their summaries.
 
 use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
@@ -71,4 +72,20 @@ impl ManifestCache {
         self.files.insert(Arc::clone(&interned));
         interned
     }
+}
+
+/// The name of a backup and the summary of its manifest.
+pub(crate) type NamedBackup = (String, Arc<ManifestSummary>);
+
+/// Sorts the backups of one cluster from the oldest data to the newest. WAL positions decide, because names come from
+/// the clocks of the backup hosts. Backups with equal positions keep their order.
+///
+/// This is an insertion sort because the positions of partial backups have no total order.
+pub(crate) fn sort_by_data(backups: Vec<NamedBackup>) -> Vec<NamedBackup> {
+    let mut sorted: Vec<NamedBackup> = Vec::with_capacity(backups.len());
+    for backup in backups {
+        let first_ahead = sorted.iter().position(|(_, other)| other.is_ahead_of(&backup.1));
+        sorted.insert(first_ahead.unwrap_or(sorted.len()), backup);
+    }
+    sorted
 }

@@ -19,8 +19,7 @@ use tokio::time::timeout;
 use tricord_object_storage::{ObjectInfo, StorageLocation};
 
 use crate::manifest::{self, BackupManifest, PartFile};
-use crate::manifest_cache::ManifestCache;
-use crate::ordering::{NamedBackup, sort_by_data};
+use crate::manifest_cache::{ManifestCache, NamedBackup, sort_by_data};
 
 /// The file name of an [`InProgressMarker`].
 const MARKER_FILE: &str = "running";

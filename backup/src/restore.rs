@@ -23,7 +23,7 @@ use crate::deletions::{LaterDeletions, repeat_deletions};
 use crate::manifest::{BackupManifest, ShardBackup};
 use crate::parts::{self, MAX_ATTEMPTS, MAX_CONCURRENT_TRANSFERS, RETRY_DELAY};
 use crate::progress::{OperationPhase, ProgressCounters, ProgressReporter};
-use crate::{node_status, ordering, repository};
+use crate::{node_status, repository, selection};
 use checkpoint::Checkpoint;
 use reshard::ReshardJob;
 
@@ -88,7 +88,7 @@ async fn restore_pinned(
     delete_data: impl AsyncFnOnce(Vec<RecordedDeletion>) -> Result<()>,
 ) -> Result<BackupManifest> {
     let RestoreOptions { allow_partial, max_bytes_per_s, replication_timeout, timeout, .. } = options;
-    let (location, mut manifest) = ordering::find_backup(from, reporter).await?;
+    let (location, mut manifest) = selection::find_backup(from, reporter).await?;
     check_contents(&manifest, allow_partial, reporter)?;
 
     let mut deletions =

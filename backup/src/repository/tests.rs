@@ -2,8 +2,8 @@
 
 use super::*;
 use crate::manifest::{PartEncoding, ShardBackup};
-use crate::ordering::find_backup;
 use crate::progress::ProgressReporter;
+use crate::selection::find_backup;
 
 const REPORTER: ProgressReporter =
     ProgressReporter { progress_interval: Duration::from_secs(1), on_event: |_| {} };

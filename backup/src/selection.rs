@@ -1,31 +1,14 @@
-//! Orders the backups of a cluster by their data, and selects the backup to restore.
+//! Selects the backup to restore.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use anyhow::{Context, Result, bail};
 use tricord_object_storage::StorageLocation;
 
 use crate::manifest::BackupManifest;
-use crate::manifest_cache::{ManifestCache, ManifestSummary};
+use crate::manifest_cache::{ManifestCache, sort_by_data};
 use crate::progress::ProgressReporter;
 use crate::repository::resolve_backups;
-
-/// The name of a backup and the summary of its manifest.
-pub(crate) type NamedBackup = (String, Arc<ManifestSummary>);
-
-/// Sorts the backups of one cluster from the oldest data to the newest. WAL positions decide, because names come from
-/// the clocks of the backup hosts. Backups with equal positions keep their order.
-///
-/// This is an insertion sort because the positions of partial backups have no total order.
-pub(crate) fn sort_by_data(backups: Vec<NamedBackup>) -> Vec<NamedBackup> {
-    let mut sorted: Vec<NamedBackup> = Vec::with_capacity(backups.len());
-    for backup in backups {
-        let first_ahead = sorted.iter().position(|(_, other)| other.is_ahead_of(&backup.1));
-        sorted.insert(first_ahead.unwrap_or(sorted.len()), backup);
-    }
-    sorted
-}
 
 /// Returns the backup whose directory is `target`, or the backup with the newest data if `target` is a location.
 ///
