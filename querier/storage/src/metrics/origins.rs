@@ -26,7 +26,7 @@ pub(crate) struct OriginRange {
     pub(crate) origin: Origin,
     first_ms: i64,
     last_ms: i64,
-    /// The start time of the last point, or 0 if it is unknown.
+    /// The start time of the first point, or 0 if it is unknown.
     start_ms: i64,
     /// The shortest known time between two points, or 0 if there is only one.
     interval_ms: u32,
@@ -73,9 +73,9 @@ impl OriginRange {
             }
         }
 
-        self.first_ms = self.first_ms.min(t_ms);
-        if t_ms > self.last_ms {
-            self.last_ms = t_ms;
+        self.last_ms = self.last_ms.max(t_ms);
+        if t_ms < self.first_ms {
+            self.first_ms = t_ms;
             self.start_ms = point.start_ms;
         }
     }
@@ -111,13 +111,17 @@ impl OriginRange {
         gap_ms >= interval_ms.clamp(EXPORT_DURATION_MS, MAX_INTERVAL_MS) * 9 / 10
     }
 
-    /// Returns whether the origin was inactive between `earlier` and this range, as before a rollback. A delta sender is
-    /// also silent while it has nothing to report.
-    fn can_resume(&self, earlier: &Self) -> bool {
+    /// Returns whether the origin was inactive between `earlier` and this range, as before a rollback. `other` lies between
+    /// them. A delta sender is also silent while it has nothing to report.
+    fn can_resume(&self, earlier: &Self, other: &Self) -> bool {
+        // Collectors behind a load balancer may add different attributes to the same counter.
+        let is_same_counter = self.start_ms != 0 && self.start_ms == other.start_ms;
+        let has_restarted = self.start_ms != 0 && self.start_ms > earlier.last_ms;
+
         let gap_ms = self.first_ms.saturating_sub(earlier.last_ms);
         let interval_ms = earlier.interval_ms().or(self.interval_ms());
         let has_missed_export = interval_ms.is_some_and(|interval_ms| gap_ms > interval_ms * 3 / 2);
-        !self.is_delta && (has_missed_export || (self.start_ms != 0 && self.start_ms > earlier.last_ms))
+        !self.is_delta && (is_same_counter || has_restarted || has_missed_export)
     }
 }
 
@@ -204,8 +208,10 @@ fn insert_point(ranges: &mut OriginRanges, point: &OriginRange) -> Result<(), Or
 
     // Concurrent origins that report rarely appear to follow each other, until one of them returns.
     let alternating = previous
-        .filter(|_| earlier.iter().filter(is_own).any(|own| !point.can_resume(own)))
-        .or_else(|| next.filter(|_| later.iter().filter(is_own).any(|own| !own.can_resume(point))));
+        .filter(|other| earlier.iter().filter(is_own).any(|own| !point.can_resume(own, other)))
+        .or_else(|| {
+            next.filter(|other| later.iter().filter(is_own).any(|own| !own.can_resume(point, other)))
+        });
     if let Some(other) = alternating {
         return Err(other.origin);
     }
@@ -265,6 +271,7 @@ mod tests {
     fn origin_returns_after_a_rollback() {
         check(false, "a0 a15 b30 b45 a60 a75");
         check(false, "a10@1 b30@20 a50@40 a60@40");
+        check(false, "a60@1 b120@1 a180@1 b240@1");
     }
 
     #[test]
@@ -280,6 +287,7 @@ mod tests {
         check(false, "a1@1 b7@7!");
         check(false, "a0 N600!");
         check(true, "a20@10 b27@17!");
+        check(true, "a20@10 a30@20 b15@5!");
         check(true, "a20@10 N90@80!");
         check(true, "a20@10 a30@20 b300@290 a600@590!");
     }
