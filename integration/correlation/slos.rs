@@ -139,6 +139,21 @@ async fn every_increment_counts_exactly_once() -> Result<()> {
             assert_eq!(counted, [total, bad].map(|count| Some(count as f64)), "seed {seed}, {period} {join}");
         }
     }
+
+    // A sender that was separated from a colliding one is a new target, whose first value is not an increment.
+    let client = server.client().with_tenant("collision");
+    let mut samples = String::new();
+    for (sender, first_minute) in [("", 0), ("other", 50)] {
+        for minute in first_minute..=100 {
+            let (value, time_s) = (1_000_000 + minute, end_s - 7_200 + minute * 60);
+            samples +=
+                &format!("calls_total{{job=\"api\",otel_collision=\"{sender}\"}} {value} {time_s}000\n");
+        }
+    }
+    client.import(&samples).await?;
+    let query = "sum(increase(calls_total[$window]))";
+    let definition = json!({ "objective": 99, "period": "1d", "bad_query": query, "total_query": query });
+    assert_eq!(put(&client, "calls", &definition.to_string()).await?["total"], 150.0);
     Ok(())
 }
 

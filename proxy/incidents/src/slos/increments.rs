@@ -9,6 +9,7 @@ use std::ops::Range;
 use tricord_correlation::period::{HOUR_MS, MINUTE_MS, Period};
 use tricord_correlation::resource::any_of;
 use tricord_correlation::session::CorrelationSession;
+use tricord_model::COLLISION_LABEL;
 use tricord_model::text::{format_label, quote};
 use tricord_promql::ast::{BinaryOp, Duration, Expr, ExprKind, MatrixSelector, RangeMode, VectorSelector};
 use tricord_promql::functions::Function;
@@ -24,7 +25,7 @@ const PLACEHOLDER_DURATION: &str = "100000s";
 pub(super) const LOOKBACK_MS: i64 = 5 * MINUTE_MS;
 /// A label with more values among the new series does not narrow their selector.
 const MAX_LISTED_VALUES: usize = 100;
-const TARGET_LABELS: [&str; 2] = ["job", "instance"];
+const TARGET_LABELS: [&str; 3] = ["job", "instance", COLLISION_LABEL];
 
 /// Parses a query that may have placeholders.
 pub(super) fn parse_template(text: &str) -> Result<Expr, String> {
@@ -243,19 +244,20 @@ async fn count_new_series(
     let targets = String::from_iter(TARGET_LABELS.iter().filter_map(|name| narrowing.get(*name).cloned()));
 
     let CountedSteps { step_ms, history_ms, max_gap_ms, .. } = steps;
+    let target = TARGET_LABELS.join(", ");
     let first_samples = steps.metrics.iter().chain(&["up"]).map(|metric| {
         let name = quote(metric);
         let samples = format!("{{__name__={name},le=~\"|.Inf\",{targets}}}[{}ms]", step_ms + max_gap_ms);
         let success = if *metric == "up" { format!(" and first_over_time({samples}) > 0") } else { String::new() };
-        format!(r#"label_replace(min by (job, instance) (ts_of_first_over_time({samples}){success}), "metric", {name}, "", "")"#)
+        format!(r#"label_replace(min by ({target}) (ts_of_first_over_time({samples}){success}), "metric", {name}, "", "")"#)
     });
-    let target_start = format!("min by (job, instance) ({})", first_samples.collect::<Vec<_>>().join(" or "));
+    let target_start = format!("min by ({target}) ({})", first_samples.collect::<Vec<_>>().join(" or "));
     let series_start =
         format!("ts_of_first_over_time({new}[{}ms]) > time() - {step_ms}ms", history_ms + step_ms);
 
     // The samples of one export can differ by a few milliseconds.
     Ok(Some(format!(
         "(increase({new}[{step_ms}ms] anchored) + first_over_time({new}[{step_ms}ms]) \
-         and ({series_start}) > on (job, instance) group_left () ({target_start} + 0.5))"
+         and ({series_start}) > on ({target}) group_left () ({target_start} + 0.5))"
     )))
 }
