@@ -23,7 +23,7 @@ use crate::state::{PackedValue, TenantState};
 
 /// How often the lease is checked, and how often the holder polls for the changes of other proxies.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
-/// The holder continues from memory after reads have failed for this long, which outlasts an election.
+/// The holder continues from memory after requests have failed for this long, which outlasts an election.
 const DETACH_DELAY: Duration = Duration::from_secs(5);
 const GAP_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 const MAX_COMMIT_ATTEMPTS: usize = 20;
@@ -43,7 +43,7 @@ pub(crate) struct Replicator {
     /// `None` until the first tick in the current role.
     tick_timer: Option<TickTimer>,
     next_gap_check: Instant,
-    /// When the first of the current series of failed reads returned.
+    /// When the first of the current series of failed reads and commits returned.
     failing_since: Option<Instant>,
     /// While detached, the attempt to read the whole state again. It must not delay the timers.
     reconnection: Option<JoinHandle<Result<RecordUpdate, Error>>>,
@@ -249,6 +249,9 @@ impl Replicator {
         let outcome = commit.inspect_err(|error| {
             self.handle.metrics.commit_failures.inc();
             self.log_failure(error);
+            if error.retryable() {
+                self.failing_since.get_or_insert_with(Instant::now);
+            }
         })?;
         if outcome.is_committed {
             self.count_events(&batch.event_counts, batch.is_history_full);
