@@ -225,16 +225,17 @@ fn disk_messages(view: &ClusterView) -> Vec<(HealthLevel, String)> {
 
 fn unreachable_members_message(view: &ClusterView) -> Option<(HealthLevel, String)> {
     let unreachable = view.members.iter().filter(|member| member.answers == Some(false));
+    let first_id = unreachable.clone().next()?.id;
     let addresses: Vec<&str> = unreachable.map(|member| member.rpc.as_str()).collect();
     let unreachable_count = addresses.len();
     let verb = if unreachable_count == 1 { "is" } else { "are" };
     let total = format_count(view.members.len(), "metadata member");
-    (unreachable_count > 0).then(|| {
-        (
-            HealthLevel::Degraded,
-            format!("{unreachable_count} of {total} {verb} unreachable at {}", addresses.join(", ")),
-        )
-    })
+    let text = format!(
+        "{unreachable_count} of {total} {verb} unreachable at {}; if member {first_id} has lost its data \
+         directory, run `tricord cluster replace {first_id} HOST:PORT`",
+        addresses.join(", ")
+    );
+    Some((HealthLevel::Degraded, text))
 }
 
 fn drain_message(node: &NodeView) -> Option<(HealthLevel, String)> {

@@ -195,7 +195,11 @@ fn reports_unreachable_metadata_members() {
     assert_eq!(reachable, [Some(true), Some(false), Some(false)]);
     assert_eq!(
         (view.level, view.headline.as_str()),
-        (HealthLevel::Degraded, "2 of 3 metadata members are unreachable at m2:1, m3:1")
+        (
+            HealthLevel::Degraded,
+            "2 of 3 metadata members are unreachable at m2:1, m3:1; if member 2 has lost its data directory, \
+             run `tricord cluster replace 2 HOST:PORT`"
+        )
     );
 }
 
