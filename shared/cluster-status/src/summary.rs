@@ -20,7 +20,7 @@ pub(super) fn summarize(view: &mut ClusterView, status: &pb::MetadataStatusRespo
     messages.extend(dead_nodes_message(view));
     messages.extend(rebuild_countdown_message(view));
     messages.extend(unreachable_members_message(view));
-    messages.extend(view.nodes.iter().filter_map(drain_message));
+    messages.extend(view.nodes.iter().filter_map(|node| drain_message(view, node)));
     messages.extend(pending_replicas_message(view));
     messages.extend(repeated_copy_message(view));
     messages.extend(missing_zone_message(view));
@@ -238,11 +238,27 @@ fn unreachable_members_message(view: &ClusterView) -> Option<(HealthLevel, Strin
     Some((HealthLevel::Degraded, text))
 }
 
-fn drain_message(node: &NodeView) -> Option<(HealthLevel, String)> {
+impl ClusterView {
+    /// Returns the end of a sentence about a drained node, which says whether its process can be shut down.
+    #[must_use]
+    pub fn shutdown_advice(&self, node_id: u64) -> String {
+        let node = self.nodes.iter().find(|node| node.id == node_id);
+        let member = node.and_then(|node| self.members.iter().find(|member| member.rpc == node.rpc));
+        match member.map(|member| member.id) {
+            Some(id) => format!(
+                "is still metadata member {id}; run `tricord cluster replace {id} HOST:PORT` with the address \
+                 of a new member before you shut it down"
+            ),
+            None => "can be shut down".to_owned(),
+        }
+    }
+}
+
+fn drain_message(view: &ClusterView, node: &NodeView) -> Option<(HealthLevel, String)> {
     let (id, drain) = (node.id, node.drain.as_ref()?);
     if drain.left == 0 {
         let text = match node.alive {
-            true => format!("node {id} is drained and can be shut down"),
+            true => format!("node {id} is drained and {}", view.shutdown_advice(id)),
             false => format!("node {id} is drained and shut down"),
         };
         return Some((HealthLevel::Ok, text));

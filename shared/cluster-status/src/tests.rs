@@ -177,6 +177,11 @@ fn reports_drain_and_catch_up_progress() {
     let view = ClusterView::new(&status);
     assert_eq!(view.headline, "everything is in sync: 4 shards with 3 replicas each");
     assert_eq!(view.notes, ["node 3 is drained and can be shut down"]);
+
+    status.members[1].rpc = "n3:1".into();
+    let note = ClusterView::new(&status).notes.remove(0);
+    assert!(note.contains("is still metadata member 2; run `tricord cluster replace 2 "), "{note}");
+
     mark_dead(&mut status, &[3]);
     let view = ClusterView::new(&status);
     assert_eq!(

@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Result, bail};
 use clap::Args;
 use tricord_cli::table;
+use tricord_cluster_status::ClusterView;
 use tricord_metadata_client::ClusterHandle;
 use tricord_wire::proto::metadata::DrainRequest;
 
@@ -51,7 +52,10 @@ pub(super) async fn run(cluster: &ClusterHandle, arguments: &DrainArguments) -> 
     loop {
         let status = request_drain().await?;
         let line = match status.remaining {
-            0 => format!("node {node} holds no shards and can be shut down\n"),
+            0 => {
+                let view = ClusterView::new(&cluster.status(timeout).await?);
+                format!("node {node} holds no shards and {}\n", view.shutdown_advice(node))
+            }
             remaining => format!(
                 "node {node} still holds {}; {}\n",
                 table::format_count(u64::from(remaining), "shard"),
