@@ -2,7 +2,7 @@
 //! the buckets among the live rulers and grants each ruler renewable leases on its buckets. A bucket is never
 //! leased to two rulers at the same time.
 //!
-//! Bucket ownership is replicated and changes only when a ruler joins or leaves. Leases exist only in the
+//! Bucket ownership is replicated and changes only when a ruler joins, yields or leaves. Leases exist only in the
 //! leader's memory, so a renewal writes nothing. These rules keep leases exclusive:
 //!
 //! - A lease starts when the ruler sends its request. The leader confirms its leadership with a majority
@@ -15,8 +15,8 @@
 //!   empty list means that there are no leases.
 //!
 //! The holder of a lease also sends notifications. A ruler that can decrypt fewer receivers than another one therefore
-//! gets no renewals of buckets, and is removed like a ruler that has died. So does a ruler without notification files
-//! while another one has them.
+//! gets no renewals of buckets, and loses them when its leases expire. So does a ruler without notification files
+//! while another one has them. Such a ruler stays registered, so that the others list its file groups.
 //!
 //! Only some rulers may have a group from a file, so each such group has its own lease. The owner of the group's
 //! bucket gets it if it has the group. Otherwise the first ruler that requests the lease gets and keeps it. A new
@@ -42,6 +42,8 @@ const FAST_RETRY_DELAY: Duration = Duration::from_millis(200);
 /// The last request of a ruler.
 struct LastRequest {
     time: Instant,
+    /// The time of the last request in which the ruler did not yield, or `None` if it should have no buckets.
+    eligible_at: Option<Instant>,
     address: String,
     unusable_receivers: u32,
     has_notification_files: Option<bool>,
@@ -149,16 +151,6 @@ impl RulerLeaseManager {
             return self.response(Vec::new(), if is_over_limit { self.lease } else { FAST_RETRY_DELAY });
         }
 
-        // The count is recorded even without a renewal, so that two rulers never yield to each other.
-        let unusable_receivers = request.unusable_receivers;
-        if let Some(last) = self.last_requests.get_mut(&request.ruler) {
-            last.unusable_receivers = unusable_receivers;
-        }
-        if self.last_requests.values().any(|other| other.is_preferred_to(request)) {
-            let groups = self.grant_file_groups(state, request, &[], now);
-            return self.response(groups, self.lease / 4);
-        }
-
         // A ruler that was removed still reports its expired leases, which must not win against the current ones.
         if registered.is_none() && request.file_groups.is_some() && !self.have_all_reported(state) {
             return self.response(Vec::new(), FAST_RETRY_DELAY);
@@ -170,14 +162,25 @@ impl RulerLeaseManager {
         };
         let last = LastRequest {
             time: now,
+            eligible_at: self.last_requests.get(&request.ruler).and_then(|last| last.eligible_at),
             address: request.address.clone(),
-            unusable_receivers,
+            unusable_receivers: request.unusable_receivers,
             has_notification_files: request.has_notification_files,
             file_groups,
         };
         self.last_requests.insert(request.ruler.clone(), last);
 
-        let mut next_request_delay = if registered.is_some() { self.lease / 4 } else { FAST_RETRY_DELAY };
+        // A ruler that yielded under the previous leader continues to do so until it can be compared with all others.
+        let is_undecided = registered.is_some() && assigned.is_empty() && !self.have_all_reported(state);
+        if is_undecided || self.last_requests.values().any(|other| other.is_preferred_to(request)) {
+            let groups = self.grant_file_groups(state, request, &[], now);
+            return self.response(groups, self.lease / 4);
+        }
+        if let Some(last) = self.last_requests.get_mut(&request.ruler) {
+            last.eligible_at = Some(now);
+        }
+
+        let mut next_request_delay = if assigned.is_empty() { FAST_RETRY_DELAY } else { self.lease / 4 };
         let mut buckets = Vec::new();
         let lease_with_grace = self.lease_with_grace();
         for (bucket, epoch) in assigned {
@@ -272,8 +275,8 @@ impl RulerLeaseManager {
         }
     }
 
-    /// Returns a command that redistributes the buckets if the set of live rulers has changed. Call this
-    /// periodically.
+    /// Returns a command that redistributes the buckets if the set of live or yielding rulers has changed. Call
+    /// this periodically.
     pub(crate) fn tick(&mut self, state: &ClusterState, term: u64, now: Instant) -> Option<MetadataCommand> {
         self.observe_term(term, now);
 
@@ -281,10 +284,12 @@ impl RulerLeaseManager {
         let lease_with_grace = self.lease_with_grace();
         for (id, ruler) in &rules.rulers {
             if !self.departing.contains_key(id) {
+                let has_buckets = !ruler.buckets.is_empty();
                 let assumed = || LastRequest {
                     time: now,
+                    eligible_at: has_buckets.then_some(now),
                     address: ruler.address.clone(),
-                    unusable_receivers: 0,
+                    unusable_receivers: if has_buckets { 0 } else { u32::MAX },
                     has_notification_files: None,
                     file_groups: FileGroups::Unreported,
                 };
@@ -294,7 +299,10 @@ impl RulerLeaseManager {
 
         // A leader that was paused or starved of CPU has missed requests, so it must not expire rulers.
         if now.duration_since(self.last_tick) > self.lease / 2 {
-            self.last_requests.values_mut().for_each(|last| last.time = now);
+            for last in self.last_requests.values_mut() {
+                last.time = now;
+                last.eligible_at = last.eligible_at.and(Some(now));
+            }
         }
         self.last_tick = now;
 
@@ -302,6 +310,7 @@ impl RulerLeaseManager {
 
         let departing = &mut self.departing;
         self.last_requests.retain(|id, last| {
+            last.eligible_at = last.eligible_at.filter(|time| now.duration_since(*time) < lease_with_grace);
             let is_alive = now.duration_since(last.time) < lease_with_grace;
             if !is_alive {
                 departing.insert(id.clone(), now);
@@ -310,16 +319,22 @@ impl RulerLeaseManager {
         });
         departing.retain(|id, until| rules.rulers.contains_key(id) || now < *until);
 
-        if self.last_requests.keys().eq(rules.rulers.keys()) {
+        // The buckets always have owners, because a leader that runs 0.3.0 assigns them only if the rulers change.
+        let have_all_yielded = self.last_requests.values().all(|last| last.eligible_at.is_none());
+        let eligible =
+            self.last_requests.iter().filter(|(_, last)| have_all_yielded || last.eligible_at.is_some());
+        let owners = eligible.map(|(id, _)| id);
+        let current_owners =
+            rules.rulers.iter().filter(|(_, ruler)| !ruler.buckets.is_empty()).map(|(id, _)| id);
+        if self.last_requests.keys().eq(rules.rulers.keys()) && owners.clone().eq(current_owners) {
             return None;
         }
 
-        let assignments = distribute_buckets(&rules.rulers, self.last_requests.keys());
-        let ruler = |(id, buckets): (String, BTreeSet<u32>)| {
-            let address = self.last_requests.get(&id).map(|last| last.address.clone()).unwrap_or_default();
-            (id, (address, buckets))
+        let mut assignments = distribute_buckets(&rules.rulers, owners);
+        let ruler = |(id, last): (&String, &LastRequest)| {
+            (id.clone(), (last.address.clone(), assignments.remove(id).unwrap_or_default()))
         };
-        let rulers = assignments.into_iter().map(ruler).collect();
+        let rulers = self.last_requests.iter().map(ruler).collect();
         Some(MetadataCommand::Rulers(RulerAssignment { expected: rules.assignment_revision, rulers }))
     }
 }

@@ -353,9 +353,10 @@ fn a_ruler_without_notification_files_has_buckets_only_if_no_live_ruler_has_them
     assert_eq!((fixture.bucket_count("a"), fixture.bucket_count("b")), (0, 256));
 
     // A new leader moves no buckets, even if the ruler without the files reports first.
+    let before = fixture.state.rules.rulers.clone();
     fixture.term += 1;
     fixture.advance(200, &["a"]);
-    assert_eq!(Vec::from_iter(fixture.state.rules.rulers.keys()), ["b"]);
+    assert_eq!(fixture.state.rules.rulers, before);
 
     // An earlier version does not report its files, so it shares the buckets.
     fixture.advance(5 * LEASE_MS, &["a", "c"]);
@@ -408,6 +409,9 @@ fn a_file_group_is_leased_to_one_of_the_rulers_that_have_it() {
     fixture.files.insert("a", Vec::new());
     fixture.without_key = vec!["b"];
     check(&mut fixture, &["a", "b"], &[0, 256]);
+
+    // It stays registered, because the other rulers list only the groups of registered peers.
+    assert!(fixture.state.rules.rulers["b"].buckets.is_empty());
 }
 
 #[test]
