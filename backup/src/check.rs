@@ -106,8 +106,10 @@ async fn check_pinned(target: &StorageLocation, reporter: ProgressReporter) -> R
                 problem: format!("{error:#}"),
                 shard: None,
                 lost: format!("backup {name} cannot be restored"),
-                advice: "use another backup and delete this file, or replace the file with an intact copy; \
-                     until then, --keep deletes nothing in this location"
+                advice: "replace this file with an intact copy; or, if the cluster still runs, create another backup, \
+                     which records its deletions, and only then delete this file. Deleting it without a later backup \
+                     lets a restore silently bring back deleted data, tenants and revoked credentials. While the \
+                     file is unreadable, --keep deletes nothing in this location"
                     .to_owned(),
             }),
         }

@@ -121,6 +121,10 @@ async fn restore_repeats_the_deletions_that_later_backups_record() -> Result<()>
     let error = restore_error(target.rpc(), &first).await?;
     ensure!(error.contains("is corrupt") && error.contains("--keep-deleted-data"), "{error}");
 
+    let output = tokio::process::Command::new(BINARY).arg("check").arg(&location).output().await?;
+    let advice = String::from_utf8(output.stdout)?;
+    ensure!(advice.contains("create another backup") && advice.contains("revoked credentials"), "{advice}");
+
     // This succeeds only if the failed restore has left the cluster empty.
     fs::write(&later_manifest, intact)?;
     restore(target.rpc(), &first).await?;
