@@ -239,7 +239,7 @@ fn unreachable_members_message(view: &ClusterView) -> Option<(HealthLevel, Strin
 }
 
 impl ClusterView {
-    /// Returns the end of a sentence about a drained node, which says whether its process can be shut down.
+    /// Returns the end of a sentence about a drained node, which states whether its process can be shut down.
     #[must_use]
     pub fn shutdown_advice(&self, node_id: u64) -> String {
         let node = self.nodes.iter().find(|node| node.id == node_id);
