@@ -1,5 +1,6 @@
 //! Processes are killed with `kill -9`. Acknowledged writes survive, and queries report missing shards.
 
+use std::pin::pin;
 use std::process::Command;
 use std::time::Duration;
 
@@ -24,6 +25,22 @@ async fn single_process_keeps_acknowledged_writes_after_kill() -> Result<()> {
     ack_log.check_stored_when_leased(&tricord.client()).await
 }
 
+/// Waits until a write succeeds. Every query in the meantime must succeed at the first attempt.
+async fn query_until_writable(ingester: &TestClient, proxy: &TestClient) -> Result<()> {
+    let mut write = pin!(eventually(TIMEOUT, || write_probe(ingester)));
+    let mut polls = tokio::time::interval(Duration::from_millis(50));
+    loop {
+        let query = async {
+            polls.tick().await;
+            check_readable(proxy.clone()).await
+        };
+        tokio::select! {
+            written = &mut write => return written.context("writing"),
+            read = query => read.context("querying during the failover")?,
+        }
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn cluster_keeps_acknowledged_writes_after_kills() -> Result<()> {
     let mut cluster = LocalCluster::start(BINARY, &ClusterTopology::default()).await?;
@@ -34,9 +51,7 @@ async fn cluster_keeps_acknowledged_writes_after_kills() -> Result<()> {
     // Kill and restart each data node in turn. Writes continue while it is down.
     for node in ["querier-1", "querier-2", "querier-3"] {
         cluster.kill(node).await?;
-        eventually(TIMEOUT, || write_probe(&ingester))
-            .await
-            .with_context(|| format!("writing without {node}"))?;
+        query_until_writable(&ingester, &proxy).await.with_context(|| format!("without {node}"))?;
         let response =
             proxy.post_form("/api/v1/query", &[("query", "count(serial)")]).await?.success()?.json()?;
         ensure!(
@@ -45,10 +60,12 @@ async fn cluster_keeps_acknowledged_writes_after_kills() -> Result<()> {
         );
         cluster.restart(node).await.with_context(|| format!("restarting {node}"))?;
     }
-    // Writes also continue while a metadata member is down.
+    // The failover may also have to wait for an election.
     cluster.kill("metadata-1").await?;
-    eventually(TIMEOUT, || write_probe(&ingester)).await.context("writing without metadata-1")?;
+    cluster.kill("querier-1").await?;
+    query_until_writable(&ingester, &proxy).await.context("without metadata-1 and querier-1")?;
     cluster.restart("metadata-1").await?;
+    cluster.restart("querier-1").await?;
 
     let ack_log = writer.finish().await?;
     eventually(TIMEOUT, || ack_log.check_stored(&proxy)).await?;

@@ -38,8 +38,7 @@ pub struct Config {
     /// Maximum number of concurrent requests to data nodes, across all queries.
     pub max_fragments_in_flight: usize,
     /// How long a query waits for a live replica before it reports a shard as missing. The wait is five times
-    /// as long while all replicas report that they are not serving yet, for example during a change of
-    /// primary.
+    /// as long while enough replicas respond for a failover to complete.
     pub missing_shard_wait: HumanDuration,
     /// Maximum delay before a slow request to a data node is also sent to another replica. The delay is
     /// shorter if the recent p95 latency is lower. 0 disables hedging.

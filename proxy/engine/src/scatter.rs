@@ -237,8 +237,11 @@ impl ScatterExecutor {
         let mut state = RetryState::new(waiting, Instant::now());
         let mut result = ScatterResult::default();
         let mut in_flight = FuturesUnordered::new();
+        let mut round_version = None;
         loop {
             let map = self.cluster.map();
+            // A shard map that arrives during a round also ends the wait after that round.
+            let version = *round_version.get_or_insert(map.version);
             let waiting = state.take_waiting(&map);
             let assigned = self.assign_replicas(job, &map, &waiting, &state.tried, rotation);
 
@@ -259,9 +262,10 @@ impl ScatterExecutor {
                         break;
                     };
                     // The replicas of a new shard map may reject the first attempt, but are ready soon after it.
-                    if self.cluster.wait_for_newer_map(map.version, wait).await.is_ok() {
+                    if self.cluster.wait_for_newer_map(version, wait).await.is_ok() {
                         state.backoff.reset();
                     }
+                    round_version = None;
                 }
             }
         }

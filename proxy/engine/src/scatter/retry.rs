@@ -12,11 +12,11 @@ use super::stale_reads;
 
 /// First delay between retry rounds. It doubles after each round, up to [`MAX_BACKOFF`].
 const INITIAL_BACKOFF: Duration = Duration::from_millis(25);
-const MAX_BACKOFF: Duration = Duration::from_millis(400);
-/// A shard that is being reconfigured is retried this many times longer than a shard without a replica. Its
-/// replicas must sync the new epoch, and a new primary may have to wait for the previous primary's lease to
-/// expire. The wait is limited to half of the query's remaining time, which leaves time to return a partial
-/// result.
+const MAX_BACKOFF: Duration = Duration::from_millis(200);
+/// A shard that is being reconfigured is retried this many times longer than a shard without a replica. The
+/// metadata service may have to elect a leader and detect a dead node, the replicas must sync the new epoch,
+/// and a new primary may have to wait for the previous primary's lease to expire. The wait is limited to half
+/// of the query's remaining time, which leaves time to return a partial result.
 const RECONFIGURATION_WAIT_FACTOR: u32 = 5;
 
 /// The retry state of one fragment.
@@ -61,16 +61,16 @@ impl RetryState {
         }
     }
 
-    /// Takes the shards to request next. Shards that can only be served by a stale read are moved to
-    /// `stale_only`.
+    /// Takes the shards to request next. Shards that can only be served by a stale read are kept in
+    /// `stale_only` for as long as `map` has too few live replicas.
     pub(super) fn take_waiting(&mut self, map: &ShardMap) -> Vec<ShardId> {
         if self.not_serving.is_empty() {
             return std::mem::take(&mut self.waiting);
         }
-        let waiting = std::mem::take(&mut self.waiting).into_iter();
+        let waiting = self.waiting.drain(..).chain(self.stale_only.drain(..));
         let (stale_only, waiting): (Vec<_>, Vec<_>) =
             waiting.partition(|shard| stale_reads::needs_stale_read(map, *shard, &self.not_serving));
-        self.stale_only.extend(stale_only);
+        self.stale_only = stale_only;
         waiting
     }
 
@@ -108,10 +108,12 @@ impl RetryState {
         Some(self.backoff.next_delay())
     }
 
-    /// Returns whether all in-sync replicas of `shard` are reachable but between two configurations.
+    /// Returns whether enough replicas of `shard` for a failover are reachable, but have no lease or another
+    /// epoch. One dead replica stops the leases of all others, and stays in the shard map until the failover.
     fn is_reconfiguring(&self, map: &ShardMap, shard: ShardId) -> bool {
-        let in_sync = map.shard(shard).map_or(&[][..], |config| &config.in_sync);
-        !in_sync.is_empty() && in_sync.iter().all(|node| self.reconfiguring.contains(&(shard, *node)))
+        let Some(config) = map.shard(shard) else { return false };
+        let survivors = config.in_sync.iter().filter(|node| self.reconfiguring.contains(&(shard, **node)));
+        stale_reads::can_fail_over(map, config, survivors.count())
     }
 
     /// Returns whether no shard is waiting, or the remaining failures are permanent.
@@ -131,14 +133,18 @@ mod tests {
 
     use super::*;
 
-    /// Runs one retry round per second of `seconds`, in which a shard's two replicas fail with `errors`.
+    /// Runs one retry round per second of `seconds`, in which a shard's replicas fail with `errors`.
     /// Returns the second at which retrying stops. The query starts at second 0, its deadline is the end of
-    /// `seconds`, and the retry timeout is 2 seconds.
-    fn seconds_until_abandoned(seconds: Range<u64>, errors: impl Fn(u64) -> [WireKind; 2]) -> Option<u64> {
-        let (shard, nodes) = (ShardId(0), [NodeId(1), NodeId(2)]);
+    /// `seconds`, the retry timeout is 2 seconds, and a write needs two replicas.
+    fn seconds_until_abandoned<const N: usize>(
+        seconds: Range<u64>,
+        errors: impl Fn(u64) -> [WireKind; N],
+    ) -> Option<u64> {
+        let shard = ShardId(0);
+        let nodes: [NodeId; N] = std::array::from_fn(|index| NodeId(index as u64 + 1));
         let config =
             ShardConfig { shard, epoch: Epoch(1), primary: None, in_sync: nodes.to_vec(), joining: vec![] };
-        let map = ShardMap { shards: vec![config], ..ShardMap::default() };
+        let map = ShardMap { shards: vec![config], min_insync: 2, ..ShardMap::default() };
         let started = Instant::now();
         let instant_at = |second: u64| started + Duration::from_secs(second);
         let mut state = RetryState::new(vec![shard], started);
@@ -158,18 +164,28 @@ mod tests {
         use WireKind::{Internal, NotServing, StaleEpoch, Unavailable};
 
         assert_eq!(seconds_until_abandoned(0..120, |_| [Unavailable, Unavailable]), Some(2));
-        assert_eq!(seconds_until_abandoned(0..120, |_| [Unavailable, NotServing]), Some(2));
-        assert_eq!(seconds_until_abandoned(30..120, |_| [Unavailable, NotServing]), Some(30));
+        assert_eq!(seconds_until_abandoned(0..120, |_| [Unavailable, Unavailable, NotServing]), Some(2));
+        assert_eq!(seconds_until_abandoned(30..120, |_| [Unavailable, Unavailable, NotServing]), Some(30));
         assert_eq!(seconds_until_abandoned(0..120, |_| [StaleEpoch, NotServing]), Some(10));
         assert_eq!(seconds_until_abandoned(30..120, |_| [StaleEpoch, NotServing]), Some(40));
         assert_eq!(seconds_until_abandoned(0..8, |_| [NotServing, NotServing]), Some(4));
         assert_eq!(
             seconds_until_abandoned(0..120, |second| [
                 if second < 4 { StaleEpoch } else { Unavailable },
-                StaleEpoch
+                StaleEpoch,
+                Unavailable
             ]),
             Some(4)
         );
         assert_eq!(seconds_until_abandoned(0..120, |_| [StaleEpoch, Internal]), Some(0));
+    }
+
+    #[test]
+    fn waits_for_the_failover_of_one_dead_replica() {
+        use WireKind::{NotServing, StaleEpoch, Unavailable};
+
+        assert_eq!(seconds_until_abandoned(0..120, |_| [Unavailable, NotServing, NotServing]), Some(10));
+        assert_eq!(seconds_until_abandoned(0..120, |_| [Unavailable, NotServing, StaleEpoch]), Some(10));
+        assert_eq!(seconds_until_abandoned(0..120, |_| [Unavailable, NotServing]), Some(10));
     }
 }

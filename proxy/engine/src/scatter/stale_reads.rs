@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, HashSet};
 use bytes::Bytes;
 use futures::future::join_all;
 use tricord_model::{Epoch, NodeId, ShardId};
-use tricord_routing::ShardMap;
+use tricord_routing::{ShardConfig, ShardMap};
 use tricord_wire::ErrorKind;
 
 use super::call::NodeResponse;
@@ -15,9 +15,15 @@ use super::retry::RetryState;
 use super::{ScatterExecutor, ScatterJob, ScatterResult, split_into_requests};
 use crate::error::Error;
 
-/// Returns whether waiting for a normal read is futile, according to the shard map. All of these must hold:
-/// fewer replicas are alive than a write needs, the unreachable replicas could be accepting writes without
-/// the live replicas, and every live replica has responded with `NotServing`.
+/// Returns whether `survivors` of a shard's in-sync replicas can serve it after a failover: they are enough
+/// for a write, or the in-sync set cannot shrink, so that no write can be acknowledged without them.
+pub(super) fn can_fail_over(map: &ShardMap, config: &ShardConfig, survivors: usize) -> bool {
+    let needed = map.min_insync as usize;
+    survivors > 0 && (survivors >= needed || config.in_sync.len() <= needed)
+}
+
+/// Returns whether waiting for a normal read is futile, according to the shard map: too few replicas are
+/// alive for a failover, and each of them has responded with `NotServing`.
 pub(super) fn needs_stale_read(
     map: &ShardMap,
     shard: ShardId,
@@ -26,12 +32,8 @@ pub(super) fn needs_stale_read(
     let Some(config) = map.shard(shard) else { return false };
     let is_alive = |node: &&NodeId| map.node(**node).is_some_and(|info| info.alive);
     let live: Vec<&NodeId> = config.in_sync.iter().filter(is_alive).collect();
-    let needed = map.min_insync as usize;
     let is_not_serving = |node: &&NodeId| not_serving.contains(&(shard, **node));
-    !live.is_empty()
-        && live.len() < needed
-        && config.in_sync.len() > needed
-        && live.iter().all(is_not_serving)
+    !live.is_empty() && !can_fail_over(map, config, live.len()) && live.iter().all(is_not_serving)
 }
 
 impl ScatterExecutor {
