@@ -173,15 +173,18 @@ async fn hedges_call_to_hung_node() {
 
 #[tokio::test]
 async fn abandons_hung_node_after_shard_map_change() {
-    check_hung_node_is_abandoned(true).await;
-    check_hung_node_is_abandoned(false).await;
+    check_hung_node_is_abandoned(true, NodeId(1)).await;
+    check_hung_node_is_abandoned(false, NodeId(1)).await;
+    // The removal of a follower does not change the primary.
+    check_hung_node_is_abandoned(false, NodeId(2)).await;
 }
 
-async fn check_hung_node_is_abandoned(is_alive: bool) {
+async fn check_hung_node_is_abandoned(is_alive: bool, primary: NodeId) {
     let cluster = FakeCluster::new(&example_series(), 1, 2, 1);
     cluster.nodes[0].hangs.store(true, Ordering::Relaxed);
     let mut map = (*cluster.handle.map()).clone();
     map.nodes[0].alive = is_alive;
+    map.shards[0].primary = Some(primary);
     assert!(cluster.handle.set_map(map.clone()));
 
     map.version = 2;

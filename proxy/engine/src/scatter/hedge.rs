@@ -170,12 +170,9 @@ impl ScatterExecutor {
         shards: &[(ShardId, Epoch)],
         deadline: Instant,
     ) {
-        let is_live_replica = |map: &ShardMap| {
-            let alive = map.node(node).is_some_and(|info| info.alive);
-            alive
-                && shards
-                    .iter()
-                    .all(|(s, _)| map.shard(*s).is_some_and(|config| config.in_sync.contains(&node)))
+        let is_alive = |map: &ShardMap| map.node(node).is_some_and(|info| info.alive);
+        let is_in_sync = |map: &ShardMap| {
+            shards.iter().all(|(s, _)| map.shard(*s).is_some_and(|config| config.in_sync.contains(&node)))
         };
         // A node that was already dead was chosen as the last resort, so abandon the call only after a failover.
         let has_failed_over = |map: &ShardMap| {
@@ -183,8 +180,9 @@ impl ScatterExecutor {
             shards.iter().any(|(shard, _)| primary(map, *shard) != primary(initial, *shard))
                 && shards.iter().all(|(shard, _)| primary(map, *shard) != Some(node))
         };
-        let was_live = is_live_replica(initial);
-        let is_lost = |map: &ShardMap| !is_live_replica(map) && (was_live || has_failed_over(map));
+        let was_alive = is_alive(initial);
+        let is_lost =
+            |map: &ShardMap| !is_in_sync(map) || (!is_alive(map) && (was_alive || has_failed_over(map)));
 
         let remaining = deadline.saturating_duration_since(Instant::now()) + Duration::from_secs(1);
         if self.cluster.wait_for(remaining, is_lost).await.is_err() {
