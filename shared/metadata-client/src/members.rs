@@ -191,13 +191,7 @@ impl MemberClient {
             // the backoff.
             let follows_hint = self.record_failure(&address, &error) && hints_followed < self.address_count();
             hints_followed = if follows_hint { hints_followed + 1 } else { 0 };
-            let delay = match error.kind {
-                _ if follows_hint => Duration::ZERO,
-                ErrorKind::NotServing | ErrorKind::Unavailable => {
-                    backoff.next_delay().min(MAX_ELECTION_BACKOFF)
-                }
-                _ => backoff.next_delay(),
-            };
+            let delay = if follows_hint { Duration::ZERO } else { retry_delay(&mut backoff, error.kind) };
             // If this error is only a leader hint, report the previous error instead, which explains why the
             // leader is unreachable.
             let error = previous_error.take().filter(|_| leader_hint(&error).is_some()).unwrap_or(error);
@@ -207,6 +201,14 @@ impl MemberClient {
             previous_error = Some(error);
             sleep(delay).await;
         }
+    }
+}
+
+/// Returns the delay after a failed call to a member. It stays short if the cause may be an election.
+pub(crate) fn retry_delay(backoff: &mut Backoff, kind: ErrorKind) -> Duration {
+    match kind {
+        ErrorKind::NotServing | ErrorKind::Unavailable => backoff.next_delay().min(MAX_ELECTION_BACKOFF),
+        _ => backoff.next_delay(),
     }
 }
 

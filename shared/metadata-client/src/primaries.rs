@@ -162,9 +162,9 @@ impl ClusterHandle {
             let _ = timeout(delay - delay / 4, map_updates.changed()).await;
             pending = retries.into_iter().map(|(shard, body, _)| (shard, body)).collect();
 
-            // A new primary may reject the first attempt, but is ready soon after it.
+            // A primary may reject the first attempt in a new epoch, but is ready soon after it.
             let latest = self.map();
-            if pending.iter().any(|(shard, _)| primary_of(&latest, *shard) != primary_of(&map, *shard)) {
+            if pending.iter().any(|(shard, _)| latest.shard(*shard) != map.shard(*shard)) {
                 backoff = None;
             }
         }

@@ -16,7 +16,7 @@ use tricord_wire::{Error, ErrorKind, Metadata};
 
 use crate::connectivity::ConnectivityTracker;
 use crate::convert;
-use crate::members::{ATTEMPT_TIMEOUT, MemberClient};
+use crate::members::{ATTEMPT_TIMEOUT, MemberClient, retry_delay};
 use crate::metrics::ClientMetrics;
 
 /// Members confirm the shard map every second. A stream that is idle for this long is closed.
@@ -90,7 +90,7 @@ impl ShardMapWatcher {
             if started.elapsed() > IDLE_TIMEOUT {
                 backoff.reset();
             }
-            sleep(backoff.next_delay()).await;
+            sleep(retry_delay(&mut backoff, error.kind)).await;
         }
     }
 
