@@ -18,6 +18,7 @@ use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use tricord_testkit::{
     ClusterTopology, LocalCluster, RemoteSeries, SingleProcess, TestClient, eventually, output_text,
+    rpc_tls_flag,
 };
 
 use crate::BINARY;
@@ -31,6 +32,7 @@ const ADMIN_API_FLAG: &str = "--proxy-enable-admin-api=true";
 fn cluster_command(name: &str, metadata: &str, flag: &str, dir: &Path, flags: &[&str]) -> Command {
     let mut command = Command::new(BINARY);
     command.args(["cluster", name, flag]).arg(dir).arg(format!("--metadata={metadata}")).args(flags);
+    command.args(rpc_tls_flag(&[metadata]));
     command
 }
 

@@ -31,7 +31,7 @@ mod traces;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use tricord_testkit::{LocalCluster, TestClient, eventually};
+use tricord_testkit::{LocalCluster, TestClient, eventually, rpc_tls_flag};
 
 use crate::BINARY;
 
@@ -42,7 +42,7 @@ const QUICK_RECOVERY_FLAGS: [&str; 2] =
 
 /// Runs the binary and returns its stdout. If it fails, the error contains its stderr.
 pub(crate) async fn run_tricord(args: &[&str]) -> Result<String> {
-    let output = tokio::process::Command::new(BINARY).args(args).output().await?;
+    let output = tokio::process::Command::new(BINARY).args(args).args(rpc_tls_flag(args)).output().await?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     Ok(String::from_utf8(output.stdout)?)
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
-use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess, TestClient, eventually};
+use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess, TestClient, eventually, rpc_tls_flag};
 
 use crate::BINARY;
 
@@ -45,7 +45,7 @@ async fn list_tables(client: &TestClient) -> Result<Value> {
 async fn run_cluster_command(arguments: [&str; 2], dir: &Path, metadata: &str) -> Result<()> {
     let mut command = tokio::process::Command::new(BINARY);
     command.arg("cluster").args(arguments).arg(dir).arg(format!("--metadata={metadata}"));
-    let output = command.output().await?;
+    let output = command.args(rpc_tls_flag(&[metadata])).output().await?;
     ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     Ok(())
 }

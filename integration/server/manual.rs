@@ -8,7 +8,7 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use pulldown_cmark::{CodeBlockKind, Event, Parser, Tag};
 use tokio::process::Command;
-use tricord_testkit::SingleProcess;
+use tricord_testkit::{SingleProcess, rpc_tls_flag};
 
 use crate::BINARY;
 
@@ -62,10 +62,12 @@ pub(crate) async fn run_script(server: &SingleProcess, script: &str) -> Result<S
         .replace("127.0.0.1:4318", server.otlp_http())
         .replace("METADATA", server.rpc())
         .replace(" /backup", " ./backup");
+    let rpc_tls_file = rpc_tls_flag(&[server.rpc()]).map(|flag| flag.replace("--rpc-tls=", ""));
     let output = Command::new("bash")
         .args(["-c", &script])
         .env("BINARY", BINARY)
         .env("TRICORD_URL", format!("http://{}", server.http()))
+        .envs(rpc_tls_file.map(|file| ("TRICORD_RPC_TLS", file)))
         .current_dir(server.dir())
         .output()
         .await?;

@@ -12,11 +12,15 @@ use tricord_model::{Labels, SeriesPoints};
 use crate::remote_write::{RemoteSeries, remote_write_body};
 use crate::remote_write_v2::remote_write_v2_body;
 
-/// Returns a reqwest client builder, after installing the TLS provider that reqwest requires.
 #[expect(deprecated, reason = "no server in the tests needs the algorithms that ring omits")]
+pub(crate) fn crypto_provider() -> rustls::crypto::CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}
+
+/// Returns a reqwest client builder, after installing the TLS provider that reqwest requires.
 pub fn http_client_builder() -> reqwest::ClientBuilder {
     // reqwest cannot build a client without a process-wide crypto provider.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = crypto_provider().install_default();
 
     // No test server has a public certificate, and parsing the system's roots for each client is slow.
     reqwest::Client::builder().tls_certs_only([])

@@ -6,6 +6,7 @@
 //! The caller passes the path of the binary; tests in the root package find it in `CARGO_BIN_EXE_tricord`.
 //! All waits poll with a deadline. If a test fails, the process logs are printed to stderr.
 
+mod balancer;
 pub mod chunks;
 mod client;
 mod clock;
@@ -32,6 +33,7 @@ mod remote_write_v2;
 mod single_process;
 pub mod skywalking;
 mod slow_link;
+mod three_hosts;
 mod wait;
 
 pub use client::{HttpResponse, TestClient, http_client_builder, items};
@@ -52,5 +54,6 @@ pub use remote_write::{RemoteSeries, remote_write_body};
 pub use remote_write_v2::remote_write_v2_body;
 pub use single_process::{SingleProcess, SingleProcessBuilder};
 pub use slow_link::SlowLink;
+pub use three_hosts::rpc_tls_flag;
 pub use tricord_otlp::schema::{METRICS_REQUEST, TRACES_REQUEST};
 pub use wait::{START_TIMEOUT, eventually};

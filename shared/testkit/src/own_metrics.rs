@@ -3,8 +3,10 @@
 use anyhow::{Context, Result, ensure};
 use tricord_model::SlowPath;
 
+use crate::balancer::HOSTS;
 use crate::client::TestClient;
 use crate::cluster::LocalCluster;
+use crate::three_hosts;
 
 impl TestClient {
     /// Returns the text of `/metrics`.
@@ -20,11 +22,7 @@ impl TestClient {
     /// # Errors
     /// Same as [`TestClient::metrics_text`]. Also fails if the series is missing.
     pub async fn metric_value(&self, series: &str) -> Result<f64> {
-        let text = self.metrics_text().await?;
-
-        let value = text.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
-        let value = value.with_context(|| format!("no {series} in /metrics"))?;
-        value.trim().parse().with_context(|| format!("{series} is not a number: {value}"))
+        find_value(&self.metrics_text().await?, series)
     }
 
     /// Returns the value of a metric, summed over all label sets.
@@ -49,14 +47,13 @@ impl TestClient {
     /// Same as [`TestClient::flush`]. Also fails if a series of `tricord_slow_path_total` is missing or not zero.
     pub async fn ensure_no_slow_paths(&self) -> Result<()> {
         self.flush().await?;
-        self.ensure_slow_path_counts_are_zero().await
-    }
+        if !three_hosts::is_selected() {
+            return ensure_slow_path_counts_are_zero(&self.metrics_text().await?);
+        }
 
-    async fn ensure_slow_path_counts_are_zero(&self) -> Result<()> {
-        for path in SlowPath::ALL {
-            let series = format!("tricord_slow_path_total{{path=\"{}\"}}", path.name());
-            let count = self.metric_value(&series).await?;
-            ensure!(count == 0.0, "{series} is {count}");
+        for host in HOSTS {
+            let text = self.get("/metrics", &[("host", host)]).await?.success()?.text();
+            ensure_slow_path_counts_are_zero(&text).context(host)?;
         }
         Ok(())
     }
@@ -71,9 +68,24 @@ impl LocalCluster {
         self.proxy()?.flush().await?;
 
         for member in self.members() {
-            let client = TestClient::new(&member.http);
-            client.ensure_slow_path_counts_are_zero().await.with_context(|| member.name.clone())?;
+            let text = TestClient::new(&member.http).metrics_text().await?;
+            ensure_slow_path_counts_are_zero(&text).with_context(|| member.name.clone())?;
         }
         Ok(())
     }
+}
+
+fn find_value(metrics: &str, series: &str) -> Result<f64> {
+    let value = metrics.lines().find_map(|line| line.strip_prefix(series)?.strip_prefix(' '));
+    let value = value.with_context(|| format!("no {series} in /metrics"))?;
+    value.trim().parse().with_context(|| format!("{series} is not a number: {value}"))
+}
+
+fn ensure_slow_path_counts_are_zero(metrics: &str) -> Result<()> {
+    for path in SlowPath::ALL {
+        let series = format!("tricord_slow_path_total{{path=\"{}\"}}", path.name());
+        let count = find_value(metrics, &series)?;
+        ensure!(count == 0.0, "{series} is {count}");
+    }
+    Ok(())
 }

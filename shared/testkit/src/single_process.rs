@@ -1,17 +1,22 @@
-//! Runs `tricord` with all roles in one process.
+//! Runs `tricord` with all roles in one process, or on three hosts with a balancer if `THREE_HOSTS=1` is set.
 
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail};
+use anyhow::{Context, Result, bail, ensure};
+use rustix::process::Signal;
 use tempfile::TempDir;
 
 use crate::client::TestClient;
 use crate::fake_clock::FakeClock;
 use crate::ports::free_ports;
 use crate::process::TestProcess;
+use crate::three_hosts::{self, EXCLUSION_HINT, ThreeHosts};
 use crate::wait::{START_TIMEOUT, eventually};
+
+const LOG_FILE: &str = "tricord.log";
+const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Builder for a [`SingleProcess`].
 #[derive(Debug)]
@@ -45,25 +50,42 @@ impl SingleProcessBuilder {
     /// Fails if the process exits or is not ready in time. The error includes its log.
     pub async fn start(self) -> Result<SingleProcess> {
         let dir = TempDir::new().context("cannot create a temporary directory")?;
-        let addresses = free_ports::<4>()?.map(|port| format!("127.0.0.1:{port}"));
+        let ports = free_ports::<4>()?;
+        let addresses = ports.map(|port| format!("127.0.0.1:{port}"));
         let listen_flags = ["--http-listen", "--otlp-grpc-listen", "--otlp-http-listen", "--rpc-listen"];
-        let mut args = self.wrapper_args;
-        args.extend(["all".to_owned(), format!("--data-dir={}", dir.path().join("data").display())]);
-        args.extend(listen_flags.iter().zip(&addresses).map(|(name, address)| format!("{name}={address}")));
+        let mut args: Vec<String> =
+            listen_flags.iter().zip(&addresses).map(|(name, address)| format!("{name}={address}")).collect();
         args.extend(self.flags);
-        let log = dir.path().join("tricord.log");
-        let process = TestProcess::start("tricord", &self.binary, &args, &log)?;
-        let mut single = SingleProcess { dir, binary: self.binary, args, addresses, process };
-        single.wait_ready().await?;
-        Ok(single)
+
+        let server = if three_hosts::is_selected() {
+            ensure!(self.wrapper_args.is_empty(), "a fake clock {EXCLUSION_HINT}");
+            let mut hosts = ThreeHosts::create(&self.binary, dir.path(), ports[0], ports[3]).await?;
+            hosts.start(&args).await?;
+            Server::ThreeHosts(hosts)
+        } else {
+            let command = vec!["all".to_owned(), format!("--data-dir={}", dir.path().join("data").display())];
+            args = [self.wrapper_args, command, args].concat();
+            let mut process = TestProcess::start("tricord", &self.binary, &args, &dir.path().join(LOG_FILE))?;
+            wait_ready(&mut process, &addresses[0]).await?;
+            Server::Process(process)
+        };
+        Ok(SingleProcess { server, binary: self.binary, args, addresses, dir })
     }
 }
 
+#[derive(Debug)]
+enum Server {
+    Process(TestProcess),
+    ThreeHosts(ThreeHosts),
+}
+
 /// A running `tricord` process with a temporary directory, which is deleted on drop.
+///
+/// With `THREE_HOSTS=1`, the client-facing addresses belong to a balancer, and stops and restarts apply to all hosts.
 #[derive(Debug)]
 pub struct SingleProcess {
     // Declared before `dir`, so that the process is killed before its files are deleted.
-    process: TestProcess,
+    server: Server,
     binary: PathBuf,
     args: Vec<String>,
     /// The listen addresses, in the order HTTP, OTLP gRPC, OTLP HTTP and internal RPC.
@@ -108,10 +130,14 @@ impl SingleProcess {
         &self.addresses[2]
     }
 
-    /// Returns the `host:port` of the internal RPC listener, which other roles and `tricord cluster` use.
+    /// Returns the `host:port` of the internal RPC listener, which other roles and `tricord cluster` use. Three hosts
+    /// have a comma-separated list, and commands also need the [`rpc_tls_flag`](crate::rpc_tls_flag).
     #[must_use]
     pub fn rpc(&self) -> &str {
-        &self.addresses[3]
+        match &self.server {
+            Server::Process(_) => &self.addresses[3],
+            Server::ThreeHosts(hosts) => hosts.metadata(),
+        }
     }
 
     /// Returns a client for the HTTP listener.
@@ -121,8 +147,13 @@ impl SingleProcess {
     }
 
     /// Returns the data directory.
+    ///
+    /// # Panics
+    /// Panics on three hosts.
     #[must_use]
+    #[track_caller]
     pub fn data_dir(&self) -> PathBuf {
+        assert!(matches!(self.server, Server::Process(_)), "the data directory {EXCLUSION_HINT}");
         self.dir.path().join("data")
     }
 
@@ -133,14 +164,24 @@ impl SingleProcess {
     }
 
     /// Returns the process, for example to send it signals.
+    ///
+    /// # Panics
+    /// Panics on three hosts.
+    #[track_caller]
     pub fn process(&mut self) -> &mut TestProcess {
-        &mut self.process
+        match &mut self.server {
+            Server::Process(process) => process,
+            Server::ThreeHosts(_) => panic!("the process {EXCLUSION_HINT}"),
+        }
     }
 
-    /// Returns everything that the process has logged so far.
+    /// Returns everything that the process has logged so far, or the logs of three hosts one after the other.
     #[must_use]
     pub fn log(&self) -> String {
-        self.process.log()
+        match &self.server {
+            Server::Process(process) => process.log(),
+            Server::ThreeHosts(hosts) => hosts.log(),
+        }
     }
 
     /// Sends `SIGKILL` and waits for the process to exit.
@@ -148,7 +189,10 @@ impl SingleProcess {
     /// # Errors
     /// Fails if the process no longer exists.
     pub async fn kill(&mut self) -> Result<()> {
-        self.process.kill().await
+        match &mut self.server {
+            Server::Process(process) => process.kill().await,
+            Server::ThreeHosts(hosts) => hosts.stop(Signal::KILL, STOP_TIMEOUT).await.map(|_| ()),
+        }
     }
 
     /// Sends `SIGTERM` and waits until the process has drained, flushed and exited.
@@ -156,10 +200,12 @@ impl SingleProcess {
     /// # Errors
     /// Fails if the process no longer exists or the shutdown takes longer than a minute.
     pub async fn terminate(&mut self) -> Result<ExitStatus> {
-        self.process
-            .terminate(Duration::from_secs(60))
-            .await?
-            .context("missing exit status of a direct child")
+        match &mut self.server {
+            Server::Process(process) => {
+                process.terminate(STOP_TIMEOUT).await?.context("missing exit status of a direct child")
+            }
+            Server::ThreeHosts(hosts) => hosts.stop(Signal::TERM, STOP_TIMEOUT).await,
+        }
     }
 
     /// Restarts the stopped process with the same flags, ports and data, and waits until it is ready.
@@ -176,27 +222,30 @@ impl SingleProcess {
     /// Same as [`SingleProcessBuilder::start`].
     pub async fn restart_with(&mut self, flags: &[&str]) -> Result<()> {
         self.args.extend(flags.iter().map(|flag| (*flag).to_owned()));
-        let log = self.dir.path().join("tricord.log");
-        self.process = TestProcess::start("tricord", &self.binary, &self.args, &log)?;
-        self.wait_ready().await
-    }
-
-    async fn wait_ready(&mut self) -> Result<()> {
-        let client = self.client();
-        let deadline = std::time::Instant::now() + START_TIMEOUT;
-        loop {
-            // Poll in short rounds, so that an early exit is detected before the deadline.
-            let ready = eventually(Duration::from_secs(1), || client.ready()).await;
-            match ready {
-                Ok(()) => return Ok(()),
-                Err(_) if self.process.has_exited() => {
-                    bail!("tricord exited during startup:\n{}", self.log())
-                }
-                Err(error) if std::time::Instant::now() > deadline => {
-                    return Err(error.context(format!("tricord is not ready; its log:\n{}", self.log())));
-                }
-                Err(_) => {}
+        match &mut self.server {
+            Server::Process(process) => {
+                let log = self.dir.path().join(LOG_FILE);
+                *process = TestProcess::start("tricord", &self.binary, &self.args, &log)?;
+                wait_ready(process, &self.addresses[0]).await
             }
+            Server::ThreeHosts(hosts) => hosts.start(&self.args).await,
+        }
+    }
+}
+
+async fn wait_ready(process: &mut TestProcess, http: &str) -> Result<()> {
+    let client = TestClient::new(http);
+    let deadline = std::time::Instant::now() + START_TIMEOUT;
+    loop {
+        // Poll in short rounds, so that an early exit is detected before the deadline.
+        let ready = eventually(Duration::from_secs(1), || client.ready()).await;
+        match ready {
+            Ok(()) => return Ok(()),
+            Err(_) if process.has_exited() => bail!("tricord exited during startup:\n{}", process.log()),
+            Err(error) if std::time::Instant::now() > deadline => {
+                return Err(error.context(format!("tricord is not ready; its log:\n{}", process.log())));
+            }
+            Err(_) => {}
         }
     }
 }
