@@ -33,11 +33,13 @@ list_ignored_tests() {
         xargs scripts/test.sh --cargo --quiet -- --format pretty --exact | sed -nE 's/^test (.*) \.\.\. ignored,?/\1/p'
 }
 
-# Sets `selected` to a nextest filter for the ignored tests that this suite can run, and records why the others are skipped.
+# Sets `selected` to a nextest filter for the ignored tests that this suite can run, and records why the others are skipped. Sets
+# `available` to a filter for the tests of any suite that need other programs and have them.
 select_ignored_tests() {
     local ignored name reason owner
     ignored=$(list_ignored_tests)
     selected="none()"
+    available="none()"
 
     while read -r name reason; do
         case "$reason" in
@@ -46,6 +48,10 @@ select_ignored_tests() {
             soak\ test*) owner=soak ;;
             *) owner="" ;;
         esac
+
+        if [[ $suite = soak && $owner = test-* ]] && has_prerequisite "${reason#*needs }"; then
+            available+=" | test(=$name)"
+        fi
 
         if [ "$owner" != "$suite" ]; then
             [[ $suite =~ soak|pipelines ]] || skip expected "$reason${owner:+ (make $owner)}"
@@ -61,6 +67,9 @@ select_ignored_tests() {
 }
 
 run_rust_tests() { scripts/test.sh --recorded "$report" "$@"; }
+
+# run_on_three_hosts FILTER ARGUMENTS...: each test starts at least three processes, so fewer run concurrently.
+run_on_three_hosts() { THREE_HOSTS=1 run_rust_tests --test-threads 3 --filterset "$@"; }
 
 run_rehearsal() {
     bench/lab/setup.sh &&
@@ -113,12 +122,16 @@ case "$suite" in
         stage "Rust tests" run_rust_tests
         # Other programs have timeouts that the tests cannot raise, so fewer of these tests run concurrently.
         stage "Rust tests with other programs" run_rust_tests --test-threads 3 --run-ignored only --filterset "$selected"
+        stage "sample on three hosts" run_on_three_hosts "$(scripts/test-hosts-filter.sh sample)"
         stage "web UI walks" npm --prefix proxy/ui/web run walks
         ;;
     test-pipelines)
         stage "Rust tests of pipelines" run_rust_tests --test-threads 2 --run-ignored only --filterset "$selected"
         ;;
     soak)
+        eligible=$(scripts/test-hosts-filter.sh all)
+        stage "Rust tests on three hosts" run_on_three_hosts "$eligible"
+        stage "other programs on three hosts" run_on_three_hosts "$eligible & ($available)" --run-ignored only
         export SOAK_NOTIFIER_KILLS=${SOAK_NOTIFIER_KILLS:-100} SOAK_SQL_KILLS=${SOAK_SQL_KILLS:-20} PROPTEST_CASES=${PROPTEST_CASES:-1024}
         export DAMAGE_ROUNDS=${DAMAGE_ROUNDS:-600} INCIDENT_SEEDS=${INCIDENT_SEEDS:-3} COLD_SEEDS=${COLD_SEEDS:-6}
         stage "Rust tests with all repetitions" run_rust_tests --profile soak

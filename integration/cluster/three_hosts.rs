@@ -146,3 +146,19 @@ async fn secure_cluster_serves_clients_while_a_host_hangs() -> Result<()> {
     ensure!(run_tricord(&check).await.is_err(), "the check ignores the hanging host");
     Ok(())
 }
+
+/// A filter ignores unknown names, so a renamed test would silently leave the sample.
+#[test]
+fn test_lists_name_existing_tests() -> Result<()> {
+    let lists = [include_str!("../three_hosts/excluded.txt"), include_str!("../three_hosts/sample.txt")];
+    let names =
+        lists.into_iter().flat_map(str::lines).filter(|line| !line.is_empty() && !line.starts_with('#'));
+
+    for name in names {
+        let (module, test) = name.rsplit_once("::").with_context(|| format!("{name} has no module"))?;
+        let path = format!("{}/integration/{}.rs", env!("CARGO_MANIFEST_DIR"), module.replace("::", "/"));
+        let source = fs::read_to_string(path).with_context(|| format!("{name}: no such module"))?;
+        ensure!(test.is_empty() || source.contains(&format!("fn {test}(")), "{name}: no such test");
+    }
+    Ok(())
+}
