@@ -25,7 +25,6 @@ ARG TRICORD_COMMIT=unknown
 LABEL org.opencontainers.image.title=tricord \
     org.opencontainers.image.revision=$TRICORD_COMMIT
 COPY --from=build /src/LICENSE /staged/third-party-notices.txt /staged/sbom.cdx.json /usr/share/doc/tricord/
-# The binary is copied last, because deploy/tests/kubelet/image.py reads its path from the last COPY.
 COPY --from=build /staged/tricord /usr/local/bin/tricord
 USER 17300:17300
 WORKDIR /var/lib/tricord

@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
-# Validates what kustomize makes of the base, every overlay and every component against Kubernetes' schemas, runs the pods as
-# processes, and tries the objects and the Helm chart on a real API server. Needs `kubectl` and `kubernetes-validate` on the
+# Validates what kustomize makes of the base, every overlay and every component against Kubernetes' schemas, runs the image on a real
+# kubelet, and tries the objects and the Helm chart on a real API server. Needs `kubectl` and `kubernetes-validate` on the
 # PATH; `make test-all` installs both.
 set -euo pipefail
 cd "$(dirname "$0")"
@@ -25,17 +25,16 @@ export TRICORD_BINARY="${TRICORD_BINARY:-${CARGO_TARGET_DIR:-$cache/target}/debu
 
 run_processes() {
   if ! [ -x "$TRICORD_BINARY" ]; then
-    echo "SKIPPED: running the pods as processes, as there is no build at $TRICORD_BINARY (make binary)" >&2
-  elif ! unshare --mount --net --pid --fork ip netns list > /dev/null 2>&1; then
-    echo "SKIPPED: running the pods as processes, which needs root, namespaces and ip" >&2
-  else
-    tests/workloads.py base overlays/single
-    tests/workloads.py --without-update --component cert-manager overlays/zones
+    echo "SKIPPED: running the image, the packages and the dashboards, as there is no build at $TRICORD_BINARY (make binary)" >&2
+    return
   fi
-  if [ -x "$TRICORD_BINARY" ]; then
-    tests/monitoring.py
-    tests/packages.sh
-  fi
+  export TRICORD=$TRICORD_BINARY
+  trap wait EXIT
+  tests/packages.sh &
+  tests/kubernetes.sh base single zones
+  wait $!
+  # This check runs alone, because it expects a cluster that is healthy throughout.
+  tests/monitoring.py
 }
 
 # These checks mostly wait for timers, so they run beside the others.

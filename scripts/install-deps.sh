@@ -3,8 +3,8 @@
 # Python environment with the SDKs that tests drive), `nextest` (cargo-nextest), `lint` (cargo-deny), `actionlint`, `package` (debhelper),
 # `bench` (ClickHouse, a peer in the benchmarks), `kube` (Kubernetes' API server and Helm), `s3` (a server for object storage), `ui` (the
 # web UI's development tools), `browser` (Chromium and nginx), `profilers` (Go for its pprof, and the Node.js test clients), `ruff`
-# (the Python linter) and `pipelines` (Kafka, the OpenTelemetry Collector and Java agent, and pyroscope-go). Some come from conda-forge,
-# if micromamba is installed. Nothing is changed if everything is present.
+# (the Python linter), `pipelines` (Kafka, the OpenTelemetry Collector and Java agent, and pyroscope-go) and `containers` (containerd,
+# Buildah, CoreDNS and kubectl). Some come from conda-forge, if micromamba is installed. Nothing is changed if everything is present.
 set -eu
 
 cd "$(dirname "$0")/.."
@@ -105,6 +105,14 @@ pipeline_packages() {
     command -v mvn >/dev/null 2>&1 || want maven
 }
 
+container_packages() {
+    command -v buildah >/dev/null 2>&1 || want buildah
+    command -v containerd >/dev/null 2>&1 || want containerd
+    command -v runc >/dev/null 2>&1 || want runc
+    command -v iptables >/dev/null 2>&1 || want iptables
+    [ -x /usr/lib/cni/bridge ] || want containernetworking-plugins
+}
+
 package_packages() {
     command -v dh >/dev/null 2>&1 || want debhelper
     command -v python3 >/dev/null 2>&1 || want python3
@@ -129,14 +137,18 @@ install_packages() {
     # shellcheck disable=SC2086
     $root env DEBIAN_FRONTEND=noninteractive RUNLEVEL=1 apt-get install --yes -qq --no-install-recommends $missing >&2
     for package in $missing; do
-        case "$package" in haproxy | nginx-light | victoria-metrics | postgresql | prometheus*) disable_service "${package%-light}" ;; esac
+        case "$package" in containerd | haproxy | nginx-light | victoria-metrics | postgresql | prometheus*) disable_service "${package%-light}" ;; esac
     done
 }
 
 # disable_service NAME: stops and disables a package's service, which systemd starts regardless of RUNLEVEL. Tests start their own.
 disable_service() {
     [ ! -d /run/systemd/system ] || $root systemctl stop "$1"
-    $root update-rc.d "$1" disable >&2
+    if [ -e "/etc/init.d/$1" ]; then
+        $root update-rc.d "$1" disable >&2
+    else
+        $root rm -f "/etc/systemd/system/multi-user.target.wants/$1.service"
+    fi
 }
 
 # python_environment NAME FILE: installs a requirements file into a virtual environment in the cache, if the file has changed.
@@ -270,6 +282,7 @@ for part in "$@"; do
         browser) browser_packages ;;
         profilers) profiler_packages ;;
         pipelines) pipeline_packages ;;
+        containers) container_packages ;;
         kube | s3 | nextest) ;;
         lint) lint_tools ;;
         actionlint) command -v actionlint >/dev/null 2>&1 || conda_environment actionlint actionlint actionlint ;;
@@ -290,7 +303,9 @@ case " $* " in *" pipelines "*) pipeline_programs ;; esac
 case " $* " in *" bench "*) python_environment bench-venv bench/sql/requirements.txt ;; esac
 case " $* " in *" ruff "*) python_environment ruff scripts/lint-requirements.txt ;; esac
 case " $* " in *" nextest "*) nextest ;; esac
-case " $* " in *" kube "*) conda_environment kube kube-apiserver kubernetes-server etcd kubernetes-helm ;; esac
+# The version is pinned, because the kubelet must work with Debian's containerd 1.6.
+case " $* " in *" kube "*) conda_environment kube kube-apiserver kubernetes-server=1.34 etcd kubernetes-helm ;; esac
 # Debian builds Prometheus without Kubernetes discovery.
 case " $* " in *" kube "*) conda_environment kube-prometheus prometheus prometheus=2.34 ;; esac
+case " $* " in *" containers "*) conda_environment containers coredns coredns kubernetes-client=1.34 ;; esac
 case " $* " in *" s3 "*) conda_environment s3 minio minio-server ;; esac

@@ -136,6 +136,7 @@ case "$suite" in
         export DAMAGE_ROUNDS=${DAMAGE_ROUNDS:-600} INCIDENT_SEEDS=${INCIDENT_SEEDS:-3} COLD_SEEDS=${COLD_SEEDS:-6}
         stage "Rust tests with all repetitions" run_rust_tests --profile soak
         stage "soak tests" run_rust_tests --profile soak --run-ignored only --filterset "$selected" --no-capture
+        stage "Kubernetes disruptions" deploy/tests/kubernetes.sh volumes zones-update
         stage "accelerated month" python3 -m bench.soak.run "${SOAK_PACKAGE:-$TRICORD_BIN}" --minutes "${SOAK_MONTH_MINUTES:-50}"
         if has_prerequisite SOAK_OLD_BINARY; then
             stage "release rehearsal" run_rehearsal

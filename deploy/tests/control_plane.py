@@ -26,7 +26,7 @@ def free_ports(count):
 
 
 @contextlib.contextmanager
-def control_plane(folder):
+def control_plane(folder, *api_flags):
     """Runs one while the block does, and gives the path of the kubeconfig for it."""
     store, peers, api = free_ports(3)
     token = secrets.token_hex(16)
@@ -48,6 +48,7 @@ def control_plane(folder):
             "--service-account-key-file", folder / "accounts.key", "--service-account-signing-key-file", folder / "accounts.key",
             # Nobody makes the accounts that it would ask for.
             "--disable-admission-plugins", "ServiceAccount",
+            *api_flags,
         ],
     }  # fmt: skip
     config = folder / "kubeconfig"

@@ -15,6 +15,8 @@ class Client(threading.Thread):
     """Asks one Service again and again. What fails for now is asked again, as good senders and Grafana's users do."""
 
     PAUSE = 0.1
+    # A Service may lead to a pod that has just lost its address, from which no reply comes.
+    CONNECT_TIMEOUT = 3
 
     def __init__(self, address, authority, limit, problem):
         super().__init__(daemon=True)
@@ -62,7 +64,10 @@ class Client(threading.Thread):
         try:
             if not self.connection:
                 kind = http.client.HTTPSConnection if self.tls else http.client.HTTPConnection
-                self.connection = kind(*self.address, timeout=self.limit, **({"context": self.tls} if self.tls else {}))
+                self.connection = kind(*self.address, timeout=self.CONNECT_TIMEOUT, **({"context": self.tls} if self.tls else {}))
+            if not self.connection.sock:
+                self.connection.connect()
+                self.connection.sock.settimeout(self.limit)
             headers = {"Content-Type": "application/json"} if body else {}
             self.connection.request("POST" if body else "GET", path, body, headers)
             answer = self.connection.getresponse()
@@ -152,7 +157,9 @@ class Reader(Client):
         lines = set()
         for stream in logs["data"]["result"]:
             lines |= {(stream["stream"]["service_name"], int(line[1].split()[1])) for line in stream["values"]}
-        spans = {(SHOPS[int(trace[-1])], int(trace[:-1], 16)) for trace in self.traces("span.number > 0")}
+        # One search returns at most 10,000 traces.
+        batches = [self.traces(f"span.number >= {first} && span.number < {first + 1000}") for first in numbers[::1000]]
+        spans = {(SHOPS[int(trace[-1])], int(trace[:-1], 16)) for batch in batches for trace in batch}
         for name, found in (("samples", samples), ("log records", lines), ("spans", spans)):
             if lost := sorted(wanted - found):
                 raise RuntimeError(f"{len(lost)} of {len(wanted)} {name} are lost, {lost[0]} the first")

@@ -5,6 +5,7 @@
 work=$(mktemp -d)
 tree=$work/tree
 cgroup=$(awk '$3 == "cgroup2" { print $2; exit }' /proc/mounts)/tricord-test-$$
+cgroups=("$cgroup")
 machine=""
 init=""
 
@@ -14,9 +15,11 @@ clean_up() {
     wait "$machine" 2> /dev/null || true
   fi
   # The groups are empty a moment after the last process has ended.
-  for _ in $(seq 100); do
-    [ -d "$cgroup" ] || break
-    find "$cgroup" -depth -type d -exec rmdir {} + 2> /dev/null || sleep 0.1
+  for group in "${cgroups[@]}"; do
+    for _ in $(seq 100); do
+      [ -d "$group" ] || break
+      find "$group" -depth -type d -exec rmdir {} + 2> /dev/null || sleep 0.1
+    done
   done
   rm -rf "$work"
 }
@@ -35,23 +38,30 @@ what_is_missing() {
 }
 
 # The minimal system of this machine's release, from the mirrors that apt uses here. Made once.
-unpack_tree() {
-  local codename cached
+cache_tree() {
+  local codename
   codename=$(sed -n 's/^VERSION_CODENAME=//p' /etc/os-release)
-  cached=$TRICORD_CACHE/debian/$codename.tar
-  if [ ! -e "$cached" ]; then
-    echo "making a bare tree of $codename, once"
-    mkdir -p "$TRICORD_CACHE/debian"
-    # shellcheck disable=SC2016
-    apt-get indextargets --format 'deb $(REPO_URI) $(RELEASE) main' 'Created-By: Packages' 'Component: main' |
-      grep -E " $codename(-updates|-security)? main$" > "$work/sources.list"
-    mmdebstrap --quiet --variant=minbase "$codename" "$work/new.tar" "$work/sources.list"
+  cached_tree=$TRICORD_CACHE/debian/$codename.tar
+  mkdir -p "$TRICORD_CACHE/debian"
+  {
     # Another run may be doing the same.
-    cp "$work/new.tar" "$cached.$$"
-    mv "$cached.$$" "$cached"
-  fi
+    flock 9
+    if [ ! -e "$cached_tree" ]; then
+      echo "making a bare tree of $codename, once"
+      # shellcheck disable=SC2016
+      apt-get indextargets --format 'deb $(REPO_URI) $(RELEASE) main' 'Created-By: Packages' 'Component: main' |
+        grep -E " $codename(-updates|-security)? main$" > "$work/sources.list"
+      mmdebstrap --quiet --variant=minbase "$codename" "$work/new.tar" "$work/sources.list"
+      mv "$work/new.tar" "$cached_tree.new"
+      mv "$cached_tree.new" "$cached_tree"
+    fi
+  } 9> "$cached_tree.lock"
+}
+
+unpack_tree() {
+  cache_tree
   mkdir "$tree"
-  tar --extract --file "$cached" --directory "$tree"
+  tar --extract --file "$cached_tree" --directory "$tree"
   cp --dereference /etc/resolv.conf "$tree/etc/resolv.conf"
   echo 'APT::Install-Recommends "false";' > "$tree/etc/apt/apt.conf.d/bare"
   # Nobody needs the tree after a crash.

@@ -1,207 +1,256 @@
-#!/usr/bin/env -S python3 -B
-"""Runs Kubernetes manifests without a cluster: every pod is a process with the command, environment, user, files,
-network, probes and grace that its manifest gives it.
+"""Runs the manifests on a real kubelet. Start it with deploy/tests/kubernetes.sh.
 
-The pods must become ready by themselves, take metrics, traces and logs, and answer queries. Then they are replaced by
-another build with another setting while a writer and a reader go on, and in the end all are stopped. Needs root.
+In each scenario, the pods must become ready by themselves, accept metrics, traces and
+logs, and answer queries. The scenario's disruptions happen while a writer and a reader
+continue, and must lose no acknowledged write. Finally, all pods must stop cleanly.
 """
 
 import argparse
-import contextlib
 import json
-import os
-import subprocess
+import re
+import shutil
 import sys
 import time
+import traceback
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import dataclass
 from pathlib import Path
 
-from kubelet import certificates
-from kubelet.cluster import Cluster
-from kubelet.image import Image
-from kubelet.manifests import Manifests
-from kubelet.sandbox import mount
+import node
+from busy_cluster import http
+from certificates import secret
+from installation import Installation, is_job
 from traffic import Reader, Writer
 
-DEPLOY = Path(__file__).resolve().parent.parent
-# All that the test makes is in memory below this folder, which no other process sees.
-FOLDER = Path("/run")
-# What the update changes.
+# The setting that an update changes.
 VARIABLE, SETTING, VALUE = "TRICORD_PROXY_SLOW_QUERY", "slow_query", "4s"
-# Where operators run commands: in a pod of a cluster, or of a single process.
-COMMANDS = ("tricord-metadata-0", "tricord-0")
-INSIDE = "TRICORD_WORKLOADS_INSIDE"
+# The time for which a client retries a request.
+REQUEST_TIMEOUT_S = 30
 
 
-def arguments():
-    """What was asked for."""
-    target = Path(os.environ.get("CARGO_TARGET_DIR", Path.home() / ".cache/tricord/target"))
-    binary = os.environ.get("TRICORD_BINARY", target / "debug/tricord")
-    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
-    parser.add_argument("kustomizations", nargs="*", default=["base"], help="base (the default), overlays/single, …")
-    parser.add_argument("--component", action="append", default=[], help="cert-manager, …; may be repeated")
-    parser.add_argument("--binary", type=Path, default=binary, help="the build to run (%(default)s)")
-    parser.add_argument("--next-binary", type=Path, help="the build to update to (a copy of the first)")
-    parser.add_argument("--logs", type=Path, help="a folder for what the pods print")
-    parser.add_argument("--without-update", action="store_true", help="start, write, read and stop, which is quicker")
-    parser.add_argument("--limit", type=int, default=60, help="seconds for each step (%(default)s)")
-    return parser.parse_args()
+@dataclass(frozen=True)
+class Scenario:
+    resource: str
+    tls: bool = False
+    update: bool = False
+    replace_volumes: bool = False
+    restore: bool = False
+
+    @property
+    def is_single(self) -> bool:
+        return self.resource == "overlays/single"
 
 
-def each_in_namespaces_of_its_own(kustomizations):
-    """Runs this program again for each of them, where processes, mounts and networks end with it, however it ends."""
-    walls = ["setpriv", "--pdeathsig=KILL", "unshare", "--mount", "--net", "--pid", "--fork", "--kill-child"]
-    command = [*walls, "--mount-proc", sys.executable, "-B", *sys.argv]
-    with contextlib.ExitStack() as stack:
-        running = []
-        for name in kustomizations:
-            running.append(stack.enter_context(subprocess.Popen(command, env={**os.environ, INSIDE: name})))
-            stack.callback(running[-1].kill)
-        return int(any([process.wait() for process in running]))
+SCENARIOS = {
+    "base": Scenario("base", update=True),
+    "single": Scenario("overlays/single", update=True),
+    "zones": Scenario("overlays/zones", tls=True),
+    "volumes": Scenario("base", replace_volumes=True, restore=True),
+    "zones-update": Scenario("overlays/zones", tls=True, update=True),
+}
 
 
-class Story:
-    """What happens to one kustomization."""
+class Run:
+    """One scenario, in a namespace of its own."""
 
-    def __init__(self, kustomization, options):
-        self.kustomization, self.options, self.begun = kustomization, options, time.monotonic()
-        self.clients, self.secrets = (), []
-        self.logs = (options.logs or FOLDER / "logs") / Path(kustomization).name
-        self.logs.mkdir(parents=True, exist_ok=True)
-        self.cluster = Cluster(FOLDER, Image(DEPLOY / "Dockerfile"), self.logs, options.limit)
+    def __init__(self, name: str) -> None:
+        self.name = name
+        self.scenario = SCENARIOS[name]
+        self.started = time.monotonic()
+        self.clients: list[Writer | Reader] = []
+        components = ["cert-manager"] if self.scenario.tls else []
+        # The certificates name the default namespace.
+        namespace = "tricord" if self.scenario.tls else name
+        self.tricord = Installation(namespace, self.scenario.resource, components)
+        self.installations = [self.tricord]
 
-    def say(self, text):
-        """Says what has been reached."""
-        print(f"{self.kustomization}: {time.monotonic() - self.begun:5.1f} s: {text}", flush=True)
+    def report(self, text: str) -> None:
+        elapsed_s = time.monotonic() - self.started
+        print(f"{self.name}: {elapsed_s:5.1f} s: {text}\n", end="", flush=True)
 
-    def manifests(self, name, binary, **said):
-        """Renders a kustomization that says this, as users write one, and has a build for each image that it names."""
-        folder = FOLDER / name
-        folder.mkdir()
-        # JSON is YAML too.
-        (folder / "kustomization.yaml").write_text(json.dumps(said))
-        manifests = Manifests(folder)
-        if not self.secrets:
-            self.secrets = certificates.issue(manifests)
-        manifests.objects += self.secrets
-        for image in manifests.images() - self.cluster.builds.keys():
-            self.cluster.add_build(image, binary)
-        return manifests
+    def passes(self) -> bool:
+        try:
+            self.run()
+        except Exception:  # noqa: BLE001
+            error = traceback.format_exc()
+            for client in self.clients:
+                client.stopping.set()
+            details = [installation.describe() for installation in self.installations]
+            print(*details, f"{self.name} failed: {error}", sep="\n", file=sys.stderr)
+            return False
+        return True
 
-    def first(self):
-        """What was asked for."""
-        named = {
-            "resources": [self.kustomization],
-            "components": [f"components/{name}" for name in self.options.component],
-        }
-        for key, paths in named.items():
-            named[key] = [os.path.relpath(DEPLOY / "kubernetes" / path, FOLDER / "first") for path in paths]
-        return self.manifests("first", self.options.binary, **named)
+    def run(self) -> None:
+        self.tricord.apply()
+        self.report(f"{len(self.tricord.pods)} pods are ready")
+        writer, reader = self.start_clients()
+        self.wait_for_rounds()
+        self.report("metrics, traces and logs are accepted and found")
+        self.command("backup", "--into", "/var/lib/tricord/backup")
+        self.report("a command in a pod has taken a backup")
 
-    def next(self):
-        """The same with another image and another setting."""
-        changed = {
-            "name": "tricord-cluster",
-            "namespace": "tricord",
-            "behavior": "merge",
-            "literals": [f"{VARIABLE}={VALUE}"],
-        }
-        return self.manifests(
-            "next",
-            self.options.next_binary or self.options.binary,
-            resources=["../first"],
-            images=[{"name": "tricord", "newTag": "next"}],
-            configMapGenerator=[changed],
-        )
+        if self.scenario.update:
+            self.tricord.tag = "next"
+            self.tricord.settings = [f"{VARIABLE}={VALUE}"]
+            self.tricord.apply()
+            self.wait_for_rounds()
+            self.report("all pods are updated")
+        if self.scenario.replace_volumes:
+            self.replace_volumes()
+            self.wait_for_rounds()
 
-    def run(self):
-        """The whole story."""
-        manifests = self.first()
-        self.cluster.apply(manifests)
-        self.say(f"{len(self.cluster.pods())} pods are ready")
-        writer, reader = self.clients = self.callers(manifests)
-        for client in self.clients:
-            client.start()
-        self.wait_for_rounds(5)
-        self.say("metrics, traces and logs are taken and found")
-        self.command(COMMANDS, "backup", "--into", "/var/lib/tricord/backup")
-        self.say("a command in a pod has taken a backup")
-        if not self.options.without_update:
-            self.cluster.apply(self.next())
-            self.wait_for_rounds(5)
-            self.say("all pods are replaced")
         for client in self.clients:
             client.stop()
-        self.say(f"{writer.summary()}; {reader.summary()}")
-        if not self.options.without_update and (value := reader.setting(SETTING)) != VALUE:
+        self.report(f"{writer.summary()}; {reader.summary()}")
+        if self.scenario.update and (value := reader.setting(SETTING)) != VALUE:
             raise RuntimeError(f"{SETTING} is {value} after the update, not {VALUE}")
         reader.find_all()
-        self.say(f"all {writer.rounds} numbers are there that were acknowledged")
-        if manifests.of_kind("Certificate") and ("Deployment", "tricord-proxy") in self.cluster.workloads:
-            self.refuse_proxies()
-            self.say("certificates allow what their role needs")
-        self.cluster.stop()
-        self.say("all pods have ended within their grace")
+        self.report(f"all {writer.rounds} acknowledged numbers are found")
 
-    def command(self, names, *words):
-        """Runs `tricord cluster` with these words in the first pod whose name begins so."""
-        pod = next(pod for pod in self.cluster.pods() if pod.name.startswith(names))
-        return pod.process.execute(["tricord", "cluster", *words], self.options.limit)
+        if self.scenario.tls:
+            self.check_proxy_certificate()
+            self.report("a proxy's certificate does not authorize commands")
+        if self.scenario.restore:
+            self.back_up()
+            self.report("the backup component has taken a backup")
+        self.tricord.stop()
+        self.report(f"{len(self.tricord.stopped_pods)} pods have stopped cleanly")
+        if self.scenario.restore:
+            self.restore(writer)
+            self.report("the restore component has restored all acknowledged numbers")
 
-    def refuse_proxies(self):
-        """A proxy's certificate must not do for commands."""
+    def start_clients(self) -> tuple[Writer, Reader]:
+        services = ["tricord-ingester", "tricord-proxy"]
+        timeout_s = REQUEST_TIMEOUT_S
+        if self.scenario.is_single:
+            services = ["tricord", "tricord"]
+            # Nothing responds while Kubernetes replaces the only pod.
+            timeout_s *= 3
+        ingester, proxy = (f"{name}.{self.tricord.namespace}" for name in services)
+
+        secrets = {item["metadata"]["name"]: item for item in self.tricord.secrets}
+        authority = None
+        if self.scenario.tls:
+            authority = secrets["tricord-web-tls"]["stringData"]["ca.crt"]
+
+        common = (authority, timeout_s, self.tricord.problems.append)
+        writer = Writer((ingester, 4318), *common)
+        reader = Reader((proxy, 7300), *common, writer)
+        self.clients = [writer, reader]
+        for client in self.clients:
+            client.start()
+        return writer, reader
+
+    def wait_for_rounds(self) -> None:
+        goals = {client: client.rounds + 5 for client in self.clients}
+        self.tricord.wait_for(
+            "data is written and read",
+            lambda: all(client.rounds >= goal for client, goal in goals.items()),
+        )
+
+    def command(self, *arguments: str, pod: str | None = None) -> str:
+        """Runs `tricord cluster`, by default in the pod that the manual uses."""
+        pod = pod or ("tricord-0" if self.scenario.is_single else "tricord-metadata-0")
+        return self.tricord.kubectl("exec", pod, "--", "tricord", "cluster", *arguments)
+
+    def check_proxy_certificate(self) -> None:
         try:
-            self.command("tricord-proxy", "status")
+            self.command("status", pod="deployment/tricord-proxy")
         except RuntimeError as error:
             if "a certificate for role proxy is not authorized to call" in str(error):
                 return
             raise
         raise RuntimeError("commands work with the certificate of a proxy")
 
-    def callers(self, manifests):
-        """A writer and a reader, who know Services by their names, and by a certificate if they have one."""
-        authority = None
-        if manifests.of_kind("Certificate"):
-            authority = manifests.data("Secret", "tricord-web-tls")["ca.crt"].decode()
-        # Half of the time for a step, so that the reason is told before that is over.
-        common = (authority, self.options.limit / 2, self.cluster.problem)
-        address = self.cluster.services.address
-        writer = Writer(address("otlp-http", "tricord-ingester", "tricord"), *common)
-        return writer, Reader(address("http", "tricord-proxy", "tricord"), *common, writer)
+    def replace_volumes(self) -> None:
+        """Replaces the volume of each data pod, as fast as the budget allows."""
+        pods = sorted(name for name in self.tricord.pods if "querier" in name)
+        for pod, next_pod in zip(pods, pods[1:] + pods[:1], strict=True):
+            self.replace_volume(pod, next_pod)
+            self.report(f"the budget refused evictions until {pod} was rebuilt")
 
-    def wait_for_rounds(self, count):
-        """Waits until writer and reader have each done so many more."""
-        wanted = {client: client.rounds + count for client in self.clients}
-        self.cluster.wait_for(
-            "data is written and read",
-            lambda: all(client.rounds >= rounds for client, rounds in wanted.items()),
+    def replace_volume(self, pod: str, next_pod: str) -> None:
+        tricord = self.tricord
+        nodes = json.loads(self.command("status", "--json"))["nodes"]
+        (lost,) = (item["id"] for item in nodes if item["rpc"].startswith(f"{pod}."))
+
+        tricord.kubectl("delete", "pvc", f"data-{pod}", "--wait=false")
+        tricord.wait_for(f"{pod} is evicted", lambda: tricord.evict(pod), 1)
+        if tricord.evict(next_pod, dry_run=True):
+            raise RuntimeError(f"the budget allows evicting {next_pod} with {pod}")
+
+        tricord.wait_for(
+            f"the budget allows evicting {next_pod}",
+            lambda: tricord.evict(next_pod, dry_run=True),
+            1,
+        )
+        status = json.loads(self.command("status", "--json"))
+        for shard in status["shards"]:
+            if lost in shard["in_sync"] or len(shard["in_sync"]) < 3:
+                raise RuntimeError(f"{pod} is ready before the rebuild of {shard}")
+
+    def back_up(self) -> None:
+        add_component(self.tricord, "backup", self.name)
+        url = f"http://tricord-backup.{self.tricord.namespace}:7300/metrics"
+        success = r"^tricord_backup_last_success_timestamp_seconds(\{.*\})? [1-9]"
+
+        def has_succeeded() -> bool:
+            try:
+                return bool(re.search(success, http(url).decode(), re.MULTILINE))
+            except OSError:
+                return False
+
+        self.tricord.wait_for("a backup has succeeded", has_succeeded)
+
+    def restore(self, writer: Writer) -> None:
+        """Restores into a single process, which has another number of shards."""
+        target = Installation(f"{self.name}-restored", "overlays/single", [])
+        self.installations.append(target)
+        target.apply()
+        add_component(target, "restore", self.name)
+        target.wait_for(
+            "the restore has succeeded",
+            lambda: any(
+                is_job(pod) and pod["status"]["phase"] == "Succeeded"
+                for pod in target.pods.values()
+            ),
         )
 
-    def tell(self):
-        """Shows the last lines of every pod, for a story that went wrong."""
-        for log in sorted(self.logs.glob("*.log")):
-            lines = log.read_text(errors="replace").splitlines()
-            print(f"--- {log.name}, {len(lines)} lines", *lines[-8:], sep="\n", file=sys.stderr)
+        address = (f"tricord.{target.namespace}", 7300)
+        common = (None, REQUEST_TIMEOUT_S, target.problems.append)
+        Reader(address, *common, writer).find_all()
+        target.stop()
 
 
-def main():
-    """Runs a story for each kustomization, all at once."""
-    options = arguments()
-    if INSIDE not in os.environ:
-        return each_in_namespaces_of_its_own(options.kustomizations)
-    mount("--types", "tmpfs", "tmpfs", FOLDER)
-    story = Story(os.environ[INSIDE], options)
+def add_component(installation: Installation, component: str, prefix: str) -> None:
+    """Adds `backup` or `restore`, with its Secret for a prefix in the node's bucket."""
+    variables = node.S3_VARIABLES | {"LOCATION": f"s3://{node.BUCKET}/{prefix}"}
+    installation.secrets.append(secret(f"tricord-{component}", variables))
+    installation.components.insert(0, component)
+    installation.apply()
+
+
+def main() -> int:
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("scenarios", nargs="+", choices=SCENARIOS)
+    parser.add_argument("--images", type=Path, required=True, help=argparse.SUPPRESS)
+    parser.add_argument("--logs", type=Path, help="a folder to copy all logs into")
+    options = parser.parse_args()
+    if sum(SCENARIOS[name].tls for name in options.scenarios) > 1:
+        parser.error("only one scenario with TLS can run at a time")
+
+    has_passed = False
     try:
-        story.run()
-    except Exception as error:
-        story.tell()
-        if isinstance(error, (RuntimeError, TimeoutError)):
-            sys.exit(f"{story.kustomization}: {error}")
-        raise
-    return 0
+        with node.cluster(options.images), ThreadPoolExecutor(len(SCENARIOS)) as pool:
+            runs = [Run(name) for name in options.scenarios]
+            has_passed = all(list(pool.map(Run.passes, runs)))
+    finally:
+        if not has_passed:
+            print(node.log_tails("*[a-z].log"), file=sys.stderr)
+        if options.logs:
+            shutil.copytree(node.LOGS, options.logs, dirs_exist_ok=True)
+    return 0 if has_passed else 1
 
 
 if __name__ == "__main__":
-    try:
-        sys.exit(main())
-    except KeyboardInterrupt:
-        sys.exit(130)
+    sys.exit(main())

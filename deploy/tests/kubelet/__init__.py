@@ -1,1 +1,0 @@
-"""Runs Kubernetes manifests as processes: what a scheduler, controllers and kubelets do with them, on one machine."""
