@@ -71,9 +71,13 @@ async fn routes_alerts_and_incidents_without_a_restart() -> Result<()> {
     ensure!(!log.contains(SECRET_PATH), "{log}");
 
     client.request("DELETE", TEAM, "").await?.success()?;
-    let status = on_call.get("status").await?;
-    ensure!(!status["receivers"].to_string().contains("team"), "{status}");
-    Ok(())
+    // Another proxy applies the change when its watch reports it.
+    eventually(TIMEOUT, || async {
+        let status = on_call.get("status").await?;
+        ensure!(!status["receivers"].to_string().contains("team"), "{status}");
+        Ok(())
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread")]
