@@ -14,6 +14,8 @@ use super::{BINARY, TIMEOUT, cluster_status, ingester_and_proxy, run_tricord};
 const DAY_MS: i64 = 86_400_000;
 /// Timeout for compacting or moving a whole shard.
 const SHARD_TIMEOUT: Duration = Duration::from_secs(900);
+/// The number is odd, so a stream repeats a line only after 4 MiB, which is too far apart for compression.
+const DISTINCT_LINES: usize = 1025;
 
 /// Two data nodes with one shard each, so that the receiver of a copy also takes writes.
 struct TwoShards {
@@ -60,9 +62,16 @@ impl TwoShards {
 
         // The lines shrink to three quarters on disk.
         let start_ms = now_ms() - 3 * DAY_MS;
+        let lines =
+            Vec::from_iter((0..DISTINCT_LINES).map(|_| Alphanumeric.sample_string(&mut rand::rng(), 4096)));
+        let mut lines = lines.iter().cycle();
         for request in 0..3 * shard_mib {
-            let streams = random_streams(start_ms + request as i64);
-            eventually(TIMEOUT, || ingester.push_logs(&streams)).await?;
+            let body = push_body(start_ms + request as i64, &mut lines);
+            let headers = [("Content-Type", "application/json")];
+            eventually(TIMEOUT, || async {
+                ingester.post("/loki/api/v1/push", &headers, body.clone()).await?.success()
+            })
+            .await?;
         }
 
         let mut rounds = tokio::time::interval(Duration::from_secs(copy_s) / 12);
@@ -134,13 +143,12 @@ impl TwoShards {
     }
 }
 
-/// Returns one MiB of random log lines, in enough streams to fill both shards evenly.
-fn random_streams(time_ms: i64) -> Vec<TestStream> {
-    let stream = |pod: u32| {
-        let line = Alphanumeric.sample_string(&mut rand::rng(), 4096);
-        TestStream::new(&[("pod", pod.to_string().as_str())]).with_line(time_ms * 1_000_000, &line)
-    };
-    (0..256).map(stream).collect()
+/// Returns a request with one MiB of `lines`, in enough streams to fill both shards evenly. In the development build,
+/// escaping gigabytes with a JSON serializer would take many minutes.
+fn push_body<'a>(time_ms: i64, lines: impl Iterator<Item = &'a String>) -> String {
+    let stream =
+        |(pod, line)| format!(r#"{{"stream":{{"pod":"{pod}"}},"values":[["{time_ms}000000","{line}"]]}}"#);
+    format!(r#"{{"streams":[{}]}}"#, Vec::from_iter((0..256).zip(lines).map(stream)).join(","))
 }
 
 #[tokio::test(flavor = "multi_thread")]
