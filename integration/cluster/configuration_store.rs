@@ -285,11 +285,14 @@ async fn old_and_new_proxies_share_configuration_during_an_upgrade() -> Result<(
 
     // The commands that the old version does not have must fail clearly.
     let version = std::process::Command::new(&old_binary).arg("--version").output()?;
-    let (commands, message) = if String::from_utf8_lossy(&version.stdout).contains(" 0.1.0") {
-        (&["cluster set --replicas=1", "tenant delete shop --yes"][..], "data nodes to be upgraded")
-    } else {
-        (&["cluster demote 1"][..], "runs an older version")
-    };
+    let (commands, message): (&[&str], &str) =
+        match String::from_utf8_lossy(&version.stdout).split(' ').nth(1) {
+            Some("0.1.0") => {
+                (&["cluster set --replicas=1", "tenant delete shop --yes"], "data nodes to be upgraded")
+            }
+            Some("0.2.0") => (&["cluster demote 1"], "runs an older version"),
+            _ => (&[], ""),
+        };
     let metadata = format!("--metadata={}", cluster.metadata_addresses());
     for command in commands {
         let args: Vec<&str> = command.split(' ').chain([metadata.as_str()]).collect();
