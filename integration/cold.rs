@@ -12,7 +12,7 @@ mod outages;
 mod ownership;
 mod recovery;
 mod s3_proxy;
-mod tenant_deletion;
+pub(crate) mod tenant_deletion;
 
 use std::path::Path;
 use std::time::Duration;

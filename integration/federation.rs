@@ -2,10 +2,12 @@
 
 mod access;
 mod causes;
+mod copies;
 mod equivalence;
 mod failures;
 mod foreign;
 mod rules;
+mod sampling;
 #[cfg(feature = "sql")]
 mod warnings;
 

@@ -4,6 +4,7 @@ mod commands;
 mod export;
 mod identity;
 mod loki_compat;
+mod masks;
 mod metric_queries;
 mod rules;
 pub(crate) mod shippers;

@@ -10,6 +10,7 @@ mod client_scripts;
 mod cluster;
 mod cold;
 mod correlation;
+mod derived;
 mod docs;
 mod faults;
 mod federation;

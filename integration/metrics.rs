@@ -8,4 +8,5 @@ mod instances;
 mod late_and_duplicate_data;
 pub(crate) mod prometheus_api;
 mod promql_cases;
+mod pushed_groups;
 mod remote_read;

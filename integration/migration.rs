@@ -4,6 +4,7 @@ mod guide;
 mod ha_pairs;
 mod import;
 pub(crate) mod kubernetes;
+mod probes;
 mod prometheus_file;
 mod scrape_cluster;
 mod scrape_differential;

@@ -13,6 +13,7 @@ mod email;
 mod faults;
 mod fixture;
 mod on_call;
+mod own_alerts;
 mod stored_receivers;
 
 use std::time::Duration;

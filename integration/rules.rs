@@ -6,6 +6,7 @@ mod clocks;
 mod faults;
 mod files;
 mod incidents;
+mod late_data;
 mod links;
 pub(crate) mod mock_alertmanager;
 mod outages;
@@ -13,7 +14,7 @@ mod peers;
 mod prometheus_parity;
 mod random;
 pub(crate) mod real_alertmanager;
-mod rollups;
+pub(crate) mod rollups;
 mod tenants;
 
 use std::path::{Path, PathBuf};
@@ -110,10 +111,13 @@ async fn records_series_and_reloads_rule_files() -> Result<()> {
         ensure!((value - time_ms as f64 / 500.0).abs() < 1e-6, "{value} at {time_ms}");
     }
 
-    // An invalid file keeps the previous rules active. A valid file then adds a rule.
+    // An emptied or invalid file keeps the previous rules active. A valid file then adds a rule.
     let reload = "tricord_rule_files_last_reload_successful";
-    std::fs::write(&file, "groups: [{name: chain, rules: [{record: a, expr: 'up('}]}]")?;
-    eventually(TIMEOUT, || ensure_metric_value(&client, reload, "0")).await?;
+    for text in ["", "groups: [{name: chain, rules: [{record: a, expr: 'up('}]}]"] {
+        std::fs::write(&file, text)?;
+        client.request("POST", "/-/reload", "").await?;
+        eventually(TIMEOUT, || ensure_metric_value(&client, reload, "0")).await?;
+    }
     ensure!(fetch_rule(&client, "now:twice").await?["health"] == "ok", "the previous rules were unloaded");
     std::fs::write(&file, format!("{CHAINED_RULES}  - record: new\n    expr: vector(7)\n"))?;
     eventually(TIMEOUT, || ensure_metric_value(&client, reload, "1")).await?;

@@ -110,7 +110,7 @@ if [ -n "${WITH_LINT:-}" ]; then
     lint_pid=$!
 fi
 
-[ "$suite" = test ] || export DEMO_SCENARIOS=5 LEASE_SEEDS=${LEASE_SEEDS:-60} SIMULATE_SEEDS=${SIMULATE_SEEDS:-0..2000}
+[ "$suite" = test ] || export DEMO_SCENARIOS=5
 
 case "$suite" in
     test)
@@ -133,7 +133,10 @@ case "$suite" in
         stage "Rust tests on three hosts" run_on_three_hosts "$eligible"
         stage "other programs on three hosts" run_on_three_hosts "$eligible & ($available)" --run-ignored only
         export SOAK_NOTIFIER_KILLS=${SOAK_NOTIFIER_KILLS:-100} SOAK_SQL_KILLS=${SOAK_SQL_KILLS:-20} PROPTEST_CASES=${PROPTEST_CASES:-1024}
+        export LEASE_SEEDS=${LEASE_SEEDS:-60} SIMULATE_SEEDS=${SIMULATE_SEEDS:-0..2000}
+        export ROLLOUT_SEEDS=${ROLLOUT_SEEDS:-20000} DERIVED_SEEDS=${DERIVED_SEEDS:-1..501}
         export DAMAGE_ROUNDS=${DAMAGE_ROUNDS:-600} INCIDENT_SEEDS=${INCIDENT_SEEDS:-3} COLD_SEEDS=${COLD_SEEDS:-6}
+        export LEDGER_SEEDS=${LEDGER_SEEDS:-1..501} PAGING_SEEDS=${PAGING_SEEDS:-20000}
         stage "Rust tests with all repetitions" run_rust_tests --profile soak
         stage "soak tests" run_rust_tests --profile soak --run-ignored only --filterset "$selected" --no-capture
         stage "Kubernetes disruptions" deploy/tests/kubernetes.sh volumes zones-update

@@ -28,7 +28,7 @@ mod rpc_authorization;
 pub(crate) mod rpc_secret;
 mod ruler;
 mod scrape;
-mod self_monitoring;
+pub(crate) mod self_monitoring;
 mod setup;
 mod shared_settings;
 mod stored_retention;
@@ -320,6 +320,7 @@ async fn start_roles(
     };
     if role.has_ingester() {
         kafka::start(files.kafka, process, &ingester);
+        scrape::start_publisher(process, &ingester, address);
     }
 
     let setup = StoredSetup::new(&process.settings, &cluster, is_single_process);
@@ -380,7 +381,7 @@ async fn start_roles(
         routes = routes.merge(tricord_ui::routes(tricord_proxy::not_found));
     }
 
-    heartbeat::start(role, process, cluster.clone(), address.clone(), ingester.clone(), setup.key_file);
+    heartbeat::start(role, process, cluster.clone(), address.clone(), ingester.clone(), setup);
     self_monitoring::start(process, role.as_str(), address.http.clone(), ingester);
     credentials::finish_startup(&process.client_auth, &cluster);
     process.set_routes(role, routes);

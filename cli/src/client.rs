@@ -181,8 +181,6 @@ pub struct HttpResponse {
     pub(crate) url: String,
     /// The HTTP status code.
     pub(crate) status: StatusCode,
-    /// The server's time, from the `Date` header.
-    pub(crate) date: Option<jiff::Timestamp>,
     /// The response body.
     pub(crate) body: String,
     /// Describes the data that a partial response is missing, for use in messages. Empty if the response is
@@ -261,15 +259,12 @@ impl ApiClient {
 
         let status = response.status();
         let missing_data = MissingData::from_headers(response.headers()).describe();
-        let date = response.headers().get("date").and_then(|date| date.to_str().ok());
-        let date = date.and_then(|date| jiff::fmt::rfc2822::parse(date).ok());
-        let date = date.map(|date| date.timestamp());
 
         let body = response.text().await.context("cannot read the response body")?;
         if matches!(status, StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN) {
             bail!("{url} responded with {status}: {}", body.trim());
         }
-        Ok(HttpResponse { url, status, date, body, missing_data })
+        Ok(HttpResponse { url, status, body, missing_data })
     }
 
     /// Sends a request. The caller reads the body and handles error statuses.
@@ -290,9 +285,7 @@ impl ApiClient {
 
     /// Sends a remote write request.
     pub async fn remote_write(&self, body: Vec<u8>) -> Result<reqwest::Response> {
-        let request = ingestion::REMOTE_WRITE.request(&()).with_body("application/x-protobuf", body);
-        let headers = [("Content-Encoding", "snappy"), ("X-Prometheus-Remote-Write-Version", "0.1.0")];
-        self.send(request.with_headers(&headers)).await
+        self.send(remote_write_request(body)).await
     }
 
     /// Returns the URL of a screen of the web UI for this client's tenant, without credentials.
@@ -350,6 +343,12 @@ impl ApiClient {
             explain_connection_error(reqwest::Error::without_url(error).into(), &strip_credentials(url))
         })
     }
+}
+
+/// Returns a remote write 1.0 request with a compressed body.
+pub(crate) fn remote_write_request(body: Vec<u8>) -> ApiRequest {
+    let request = ingestion::REMOTE_WRITE.request(&()).with_body("application/x-protobuf", body);
+    request.with_headers(&[("Content-Encoding", "snappy"), ("X-Prometheus-Remote-Write-Version", "0.1.0")])
 }
 
 /// Adds a hint to a connection error. A certificate error means that the server is running, so it gets a

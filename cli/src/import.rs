@@ -2,11 +2,15 @@
 //!
 //! A thread reads the source with `tricord_import` and produces remote write requests. [`upload`] sends a few
 //! at a time and accounts for them in order, so the checkpoint never passes an unacknowledged sample.
+//! [`destination`] checks that the server has those samples, before an import resumes and when it ends.
 
 mod arguments;
 mod checkpoint;
+mod destination;
 mod http_source;
 mod limits;
+mod read_back;
+mod remote_queries;
 mod source;
 mod upload;
 
@@ -23,12 +27,13 @@ use tricord_runtime::{Shutdown, now_ms};
 pub use self::arguments::ImportArguments;
 use self::arguments::ImportOptions;
 use self::checkpoint::{CheckpointFile, ImportState};
+use self::destination::Destination;
 use self::limits::ServerLimits;
+use self::read_back::Verification;
 use self::source::ImportSource;
 use crate::ServerConfig;
-use crate::client::ApiClient;
 use crate::progress::{self, print_message};
-use crate::{server_checks, table};
+use crate::table;
 
 /// Maximum number of encoded requests that wait to be sent.
 const MAX_QUEUED_REQUESTS: usize = 2;
@@ -44,7 +49,7 @@ pub async fn run(
         prepared = prepare(arguments, overrides) => prepared?,
         () = shutdown.cancelled() => bail!("interrupted"),
     };
-    let PreparedImport { source, filter, range, max_samples, writer, checkpoint, state } = prepared;
+    let PreparedImport { source, filter, range, max_samples, destination, checkpoint, state } = prepared;
     let (sender, batches) = mpsc::channel(MAX_QUEUED_REQUESTS);
     let (result_sender, read_result) = oneshot::channel();
     let mut batcher = RequestBatcher::new(filter, state.position, max_samples, move |batch| {
@@ -60,14 +65,26 @@ pub async fn run(
 
     let (initial, state) = (state.clone(), RefCell::new(state));
     let work = async {
-        upload::send_batches(batches, writer.as_ref(), &state, checkpoint.as_ref()).await?;
-        read_result.await.context("the reader thread stopped unexpectedly")?
+        let writer = destination.as_ref().map(|destination| &destination.writer);
+        upload::send_batches(batches, writer, &state, checkpoint.as_ref()).await?;
+        read_result.await.context("the reader thread stopped unexpectedly")??;
+
+        let Some(destination) = &destination else { return anyhow::Ok(None) };
+        let acknowledged = state.borrow().clone();
+        destination.verify(&acknowledged).await.map(Some)
     };
     let status_line =
         |elapsed| upload::status_line(&initial, &state.borrow(), elapsed, progress::is_terminal());
     let result = progress::report_during(&shutdown, status_line, work).await;
     let result = result.context("interrupted").and_then(|result| result);
-    finish(&state.into_inner(), checkpoint.as_ref(), options.dry_run, result)
+
+    let state = state.into_inner();
+    if result.is_ok() && state.imported == 0 && state.rejected == 0 {
+        for selector in &options.selectors {
+            print_message(&format!("the source has no samples for --match '{selector}' in the time range"));
+        }
+    }
+    finish(&state, checkpoint.as_ref(), options.dry_run, result)
 }
 
 struct PreparedImport {
@@ -77,7 +94,7 @@ struct PreparedImport {
     /// Maximum number of samples in a request.
     max_samples: u64,
     /// `None` for a dry run.
-    writer: Option<ApiClient>,
+    destination: Option<Destination>,
     /// `None` for a dry run and for stdin.
     checkpoint: Option<CheckpointFile>,
     state: ImportState,
@@ -93,9 +110,12 @@ async fn prepare(arguments: &ImportArguments, overrides: &dyn ServerConfig) -> R
         Some(url) => options.client.api_client_for_url(url).context("--write-url")?,
         None => server.clone(),
     };
-    if !options.dry_run {
-        server_checks::check_write_access(&writer).await?;
-    }
+    let destination = match options.dry_run {
+        true => None,
+        false => Some(Destination::connect(&server, &writer, options.client.url().is_some()).await?),
+    };
+    filter.ha_replicas = destination.as_ref().and_then(Destination::ha_replicas);
+
     let checkpoint = match source.identity().filter(|_| !options.dry_run) {
         Some(source_identity) => {
             let tenant = options.client.tenant();
@@ -106,19 +126,19 @@ async fn prepare(arguments: &ImportArguments, overrides: &dyn ServerConfig) -> R
         }
         None => None,
     };
-    let saved = checkpoint.as_ref().map(CheckpointFile::load).transpose()?.flatten();
-    if let (Some(file), Some(_)) = (&checkpoint, &saved) {
-        print_message(&format!("resuming from the checkpoint {}", file.path().display()));
-    }
-    let state = saved.unwrap_or_default();
+    let state = match &destination {
+        Some(destination) => destination.load_state(checkpoint.as_ref()).await?,
+        None => ImportState::default(),
+    };
+
     let limits = ServerLimits::fetch(&server).await;
     let range = check_retention(options, &source, &limits, &state, range)?;
     limits.warn_about_limits(source.max_block_series());
     if let Some(file) = &checkpoint {
         file.save(&state)?;
     }
-    let (max_samples, writer) = (limits.max_request_samples(), (!options.dry_run).then_some(writer));
-    Ok(PreparedImport { source, filter, range, max_samples, writer, checkpoint, state })
+    let max_samples = limits.max_request_samples();
+    Ok(PreparedImport { source, filter, range, max_samples, destination, checkpoint, state })
 }
 
 /// Returns the range to import. Fails if the source has expired samples, unless `--skip-expired` is set.
@@ -151,7 +171,7 @@ fn finish(
     state: &ImportState,
     checkpoint: Option<&CheckpointFile>,
     is_dry_run: bool,
-    result: Result<()>,
+    result: Result<Option<Verification>>,
 ) -> Result<ExitCode> {
     let samples = table::format_count(state.imported, "sample");
     let mut summary = match is_dry_run {
@@ -159,14 +179,26 @@ fn finish(
         false => format!("{samples} imported, {} rejected\n", state.rejected),
     };
     summary.extend(state.reasons.iter().map(|reason| format!("  rejected: {reason}\n")));
+    if let Ok(Some(Verification::Passed(description))) = &result {
+        summary += &format!("{description}\n");
+    }
     table::print(&summary)?;
-    match (result, checkpoint) {
-        (Ok(()), Some(file)) => file.remove()?,
-        (Ok(()), None) => {}
-        (Err(error), Some(file)) if file.save(state).is_ok() => {
-            bail!("{error:#}; the import is incomplete, and the same command resumes it")
+
+    // A resumed import would not see the first replica again, and would add the second one.
+    let has_mixed_replicas = result.as_ref().is_err_and(|error| {
+        matches!(error.downcast_ref::<tricord_import::Error>(), Some(tricord_import::Error::MixedReplicas(_)))
+    });
+    match (&result, checkpoint) {
+        (Err(error), Some(file)) if !has_mixed_replicas => {
+            file.save(state).with_context(|| format!("{error:#}"))?;
+            bail!("{error:#}; the import is incomplete, and the same command resumes it");
         }
-        (Err(error), _) => return Err(error),
+        (_, Some(file)) => file.remove()?,
+        (_, None) => {}
+    }
+
+    if let Some(Verification::Failed(reason)) = result? {
+        bail!("{reason}; check that --url and --write-url belong to one cluster, and repeat the import");
     }
     Ok(if state.rejected == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }

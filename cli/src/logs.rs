@@ -6,19 +6,21 @@ mod dedup;
 mod export;
 mod follow;
 pub(crate) mod lines;
+mod records;
 
 use std::borrow::Cow;
 use std::os::fd::AsFd;
 use std::time::Duration;
 
-use anyhow::{Result, ensure};
+use anyhow::{Result, bail, ensure};
 use clap::Args;
 use tokio::io::Interest;
 use tokio::net::unix::pipe::Sender;
+use tricord_api::time::DurationParam;
+use tricord_api::types::logs::LogLineParams;
 use tricord_runtime::Shutdown;
 
 use self::dedup::LineDeduplicator;
-use self::follow::{LogFollower, response_error};
 use self::lines::LogLine;
 use crate::ServerConfig;
 use crate::client::{ApiClient, ClientOptions, HttpResponse};
@@ -38,7 +40,7 @@ Examples:
 /// Selects all streams, because every stream has this label.
 const ALL_STREAMS_SELECTOR: &str = "{service_name=~\".+\"}";
 
-/// Prints or tails log lines from a running Tricord or Loki server
+/// Prints or tails log lines from a running server
 #[derive(Debug, Args)]
 #[command(after_help = EXAMPLES)]
 pub struct LogsArguments {
@@ -98,6 +100,17 @@ impl LogsArguments {
         params
     }
 
+    /// Returns the same parameters for an export or a live tail.
+    fn line_params(&self, query: &str, limit: Option<u64>) -> LogLineParams {
+        LogLineParams {
+            query: query.to_owned(),
+            start: self.start.clone().unwrap_or_default(),
+            end: self.end.clone().unwrap_or_default(),
+            since: Some(DurationParam(i64::try_from(self.since.as_millis()).unwrap_or(i64::MAX))),
+            limit,
+        }
+    }
+
     /// Prints lines. Returns false if the reader has closed stdout.
     fn print_lines(&self, lines: &[LogLine]) -> Result<bool> {
         let text: String =
@@ -114,10 +127,10 @@ pub async fn run(arguments: &LogsArguments, overrides: &dyn ServerConfig, shutdo
         if arguments.all {
             return export::run(arguments, &server, &query).await;
         }
-        let (response, newest) = fetch_newest(arguments, &server, &query).await?;
         if arguments.follow {
-            return print_and_follow(arguments, LogFollower::new(&response, &server, &query), newest).await;
+            return follow::run(arguments, &server, &query).await;
         }
+        let (response, newest) = fetch_newest(arguments, &server, &query).await?;
         match arguments.context {
             Some(count) => print_with_context(arguments, &server, &newest, count).await?,
             None => arguments.print_lines(&newest).map(|_| ())?,
@@ -143,8 +156,7 @@ async fn fetch_newest(
     server: &ApiClient,
     query: &str,
 ) -> Result<(HttpResponse, Vec<LogLine>)> {
-    // Request one line even if the limit is 0, because the response validates the query and reports the
-    // server's time.
+    // Request one line even if the limit is 0, because the response validates the query.
     let mut params = arguments.query_params(query);
     params.extend([("limit", arguments.limit.max(1).to_string()), ("direction", "backward".to_owned())]);
     let (response, mut newest) = fetch_lines(server, &params, false).await?;
@@ -160,7 +172,10 @@ async fn fetch_lines(
 ) -> Result<(HttpResponse, Vec<LogLine>)> {
     let response = server.fetch(lines::range_request(params)).await?;
     if !response.status.is_success() {
-        return Err(response_error(&response));
+        match response.body.trim_end() {
+            "" => bail!("{} responded with {}", response.url, response.status),
+            text => bail!("{text}"),
+        }
     }
 
     let lines = lines::parse_response(&response.body, is_forward)?;
@@ -188,24 +203,6 @@ async fn print_with_context(
         }
     }
     Ok(())
-}
-
-/// Prints the newest lines and then tails new lines.
-async fn print_and_follow(
-    arguments: &LogsArguments,
-    mut follower: LogFollower<'_>,
-    newest: Vec<LogLine>,
-) -> Result<()> {
-    // `newest` overlaps the time range that the follower polls. Fetch the overlapping lines again through the
-    // follower, so that its deduplicator records them and they are not printed twice.
-    let mut history = newest;
-    history.retain(|line| line.time_ns < follower.start_ns());
-    history.extend(follower.fetch_existing().await?);
-    let skip_count = history.len().saturating_sub(arguments.limit);
-    if !arguments.print_lines(&history[skip_count..])? {
-        return Ok(());
-    }
-    follower.run(|lines| arguments.print_lines(&lines)).await
 }
 
 /// Completes when the reader closes the stdout pipe. A failed write would detect this only after the next

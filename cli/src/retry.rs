@@ -3,7 +3,8 @@
 use std::sync::LazyLock;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, bail};
+use anyhow::{Context, Result, bail};
+use axum::body::Bytes;
 use reqwest::header::HeaderMap;
 use reqwest::{Response, StatusCode};
 use tricord_api::client::error_message;
@@ -82,6 +83,12 @@ pub(crate) async fn send<F: Future<Output = Result<Response>>>(attempt: impl Fn(
 pub(crate) fn retry_after(headers: &HeaderMap) -> Option<Duration> {
     let seconds = headers.get("retry-after")?.to_str().ok()?.trim().parse().ok()?;
     Some(Duration::from_secs(seconds).min(MAX_RETRY_AFTER))
+}
+
+/// Reads the body of a response within [`REQUEST_TIMEOUT`].
+pub(crate) async fn read_body(response: Response) -> Result<Bytes> {
+    let body = tokio::time::timeout(REQUEST_TIMEOUT, response.bytes()).await;
+    Ok(body.context("timeout while reading the response")?.map_err(reqwest::Error::without_url)?)
 }
 
 /// Reads and describes an error response.

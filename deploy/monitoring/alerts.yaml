@@ -1,17 +1,21 @@
-# Prometheus alerting rules for monitoring Tricord. They work both with metrics that Prometheus scrapes from every process and
-# with Tricord's self-monitoring metrics. `runbook_url` is a path in the Tricord repository.
+# Alerting rules for monitoring Tricord. The binary includes this file and evaluates it on its self-monitoring metrics. The rules
+# also work with metrics that Prometheus scrapes from every process. `runbook_url` is a path in the Tricord repository.
 #
 # critical: data or query results are missing, or soon will be. warning: investigate within a few days.
 groups:
   - name: tricord-cluster
     rules:
+      # Self-monitoring has no `up`, and needs no ingester. The second condition therefore detects the loss of all ingesters.
       - alert: TricordAbsent
-        expr: absent(tricord_build_info)
+        expr: >-
+          absent(tricord_build_info)
+          or (group by (job) (last_over_time(tricord_build_info{job="tricord-ingester"}[1d]))
+          unless on () tricord_build_info{job=~"tricord|tricord-ingester"})
         for: 5m
         labels: {severity: critical}
         annotations:
-          summary: No Tricord metrics are arriving
-          description: No metrics have been received from any Tricord process for 5 minutes.
+          summary: No metrics are arriving from {{ or $labels.job "Tricord" }}
+          description: No metrics have been received from any {{ or $labels.job "Tricord" }} process for 5 minutes.
           runbook_url: docs/reference/runbook.md#tricordabsent
 
       - alert: TricordMetadataUnreachable
@@ -36,29 +40,45 @@ groups:
             group of five tolerates the loss of two.
           runbook_url: docs/reference/runbook.md#tricordmetadatamemberaway
 
+      # Each node has its own alert, so a rolling restart causes none. Self-monitoring writes no stale markers, so the
+      # timestamps must show that the leader still reports the node.
       - alert: TricordDataNodeAway
-        expr: tricord_metadata_nodes - tricord_metadata_nodes_alive > 0 and tricord_metadata_is_leader == 1
+        expr: >-
+          tricord_metadata_node_out_of_service{reason="dead"} > 0
+          and timestamp(tricord_metadata_node_out_of_service)
+          >= ignoring (node_id, address, reason) group_left () timestamp(tricord_metadata_is_leader)
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: 'Data nodes down: {{ $value }}'
-          description: Some registered data nodes are not sending heartbeats. Other replicas are serving their shards.
+          summary: Data node {{ $labels.node_id }} at {{ $labels.address }} is down
+          description: The node is not sending heartbeats. Other replicas are serving its shards.
           runbook_url: docs/reference/runbook.md#tricorddatanodeaway
 
+      # Without `up`, an ingester or a proxy is down if its metrics have stopped, it was not asked to stop, and no process of
+      # its role has appeared at a new address since then. A rolling update starts that process up to 3 minutes earlier, and
+      # the last write of the old one may fail. The metadata leader reports the other roles.
       - alert: TricordProcessDown
         expr: >-
           label_replace(
-            up{job=~".*tricord.*"} == 0 or (up == 0 and on (job, instance) last_over_time(tricord_build_info[1d])),
+            up{job=~".*tricord.*"} == 0 or (up == 0 and on (job, instance) last_over_time(tricord_build_info[1d]))
+            or (max_over_time(timestamp(tricord_shutdown_requested{job=~"tricord-(ingester|proxy)"})[1d:4m]) - 180
+              >= on (job) group_left () max by (job) (min_over_time(process_start_time_seconds{job=~"tricord-(ingester|proxy)"}[1d]))
+              and on (job, instance) last_over_time(tricord_shutdown_requested{job=~"tricord-(ingester|proxy)"}[1d]) == 0
+              and on () tricord_build_info unless on (job, instance) tricord_build_info
+              unless on (job, instance) last_over_time(up{job=~"tricord-(ingester|proxy)"}[1d])),
             "host", "$1", "instance", "(.*?)(:[0-9]+)?")
         for: 5m
         labels: {severity: warning}
         annotations:
           summary: 'A Tricord process on {{ $labels.host }} is down'
-          description: '{{ $labels.instance }} cannot be scraped.'
+          description: '{{ $labels.instance }} has stopped reporting its metrics.'
           runbook_url: docs/reference/runbook.md#tricordprocessdown
 
       - alert: TricordNodeOutOfService
-        expr: tricord_metadata_node_out_of_service > 0
+        expr: >-
+          tricord_metadata_node_out_of_service > 0
+          and timestamp(tricord_metadata_node_out_of_service)
+          >= ignoring (node_id, address, reason) group_left () timestamp(tricord_metadata_is_leader)
         for: 5m
         labels: {severity: warning}
         annotations:
@@ -251,15 +271,21 @@ groups:
             their data.
           runbook_url: docs/reference/runbook.md#tricordcoldobjectsmissing
 
+  # This group can read cold storage, whose failure must not stall the other alerts.
+  - name: tricord-backups
+    rules:
       # The metric is 0 until the first backup succeeds, which can take hours. max_over_time keeps the last value of a
-      # process that has exited.
+      # process that has exited. `tricord cluster backup --every` also writes both metrics to the tenant `tricord`.
       - alert: TricordBackupTooOld
-        expr: time() - max by (cluster, namespace) (max_over_time(tricord_backup_last_success_timestamp_seconds[14d])) > 2 * 86400
+        expr: >-
+          time() - max by (cluster, namespace) (max_over_time(tricord_backup_last_success_timestamp_seconds[14d])) > 2 * 86400
+          unless on (cluster, namespace) time() - max_over_time(tricord_backup_last_success_timestamp_seconds[14d])
+          < 2 * last_over_time(tricord_backup_interval_seconds[14d])
         for: 6h
         labels: {severity: warning}
         annotations:
           summary: There is no recent backup
-          description: No cluster backup has succeeded in the last two days.
+          description: No cluster backup has succeeded in the last two days, or in two intervals if those are longer.
           runbook_url: docs/reference/runbook.md#tricordbackuptooold
 
   - name: tricord-requests
@@ -385,6 +411,50 @@ groups:
             A tenant's spans have too many distinct label sets. Spans with new label sets are counted by service, kind and status only.
           runbook_url: docs/reference/runbook.md#tricordspanmetricsoverlimit
 
+  # Only a tenant can correct its rules, so the alerts about them cover the tenants that receive these alerts. A fault of the
+  # cluster affects their rules too.
+  - name: tricord-rules
+    rules:
+      - alert: TricordRulesFailing
+        expr: tricord_rule_group_failing_rules{tenant=~"default|tricord"} > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Rules of tenant {{ $labels.tenant }} are failing
+          description: '{{ $value }} rules of the group {{ $labels.rule_group }} have no results, so their alerts neither start nor end.'
+          runbook_url: docs/reference/runbook.md#tricordrulesfailing
+
+      # A group skips evaluations once after a long shutdown or a suspend, and a slow group keeps doing so.
+      - alert: TricordEvaluationsSkipped
+        expr: >-
+          increase(prometheus_rule_group_iterations_missed_total{tenant=~"default|tricord"}[15m]) > 0
+          and on (job, instance) tricord_build_info
+        for: 20m
+        labels: {severity: warning}
+        annotations:
+          summary: Rules of tenant {{ $labels.tenant }} keep skipping evaluations
+          description: The group {{ $labels.rule_group }} is too slow, and may miss alerts.
+          runbook_url: docs/reference/runbook.md#tricordevaluationsskipped
+
+      # Senders deliver their backlog once after downtime. The alert needs a recurrence, which includes that of an hourly rule.
+      - alert: TricordRuleInputIgnored
+        expr: (tricord_rule_group_last_ignored_input_timestamp_seconds{tenant=~"default|tricord"} > 0) > time() - 3900
+        for: 90m
+        labels: {severity: warning}
+        annotations:
+          summary: Rules of tenant {{ $labels.tenant }} keep ignoring data
+          description: Some input of the group {{ $labels.rule_group }} was too late or invalid, so it may have missed alerts.
+          runbook_url: docs/reference/runbook.md#tricordruleinputignored
+
+      - alert: TricordInspectionFailing
+        expr: increase(tricord_inspection_failures_total[5m]) > 0
+        for: 10m
+        labels: {severity: warning}
+        annotations:
+          summary: Inspections are failing on {{ $labels.instance }}
+          description: The incidents of the affected tenants neither open nor end.
+          runbook_url: docs/reference/runbook.md#tricordinspectionfailing
+
   # Route these alerts to a receiver that does not share a destination with the others. They do not replace a watchdog; see
   # docs/alert/notifications.md.
   - name: tricord-notifications
@@ -424,14 +494,27 @@ groups:
           description: '{{ $labels.instance }} gave up on {{ $value | humanize }} notifications in the last 30 minutes.'
           runbook_url: docs/reference/runbook.md#tricordnotificationsdropped
 
+      # The notifier accepts an alert with this name even at its limits.
       - alert: TricordAlertsRejected
         expr: increase(tricord_notifications_rejected_alerts_total[10m]) > 0
-        for: 15m
         labels: {severity: critical}
         annotations:
           summary: Alerts of tenant {{ $labels.tenant }} are being rejected
           description: '{{ $labels.instance }} rejects alerts that are invalid or exceed a limit. Nobody is notified about them.'
           runbook_url: docs/reference/runbook.md#tricordalertsrejected
+
+      # The first condition detects a full queue. A restart of an Alertmanager is harmless, because the ruler resends its alerts.
+      - alert: TricordAlertmanagerFailing
+        expr: >-
+          (increase(prometheus_notifications_dropped_total[15m]) > increase(prometheus_notifications_errors_total[15m])
+          or increase(prometheus_notifications_errors_total[4m]) > 0)
+          and on (job, instance) tricord_build_info
+        for: 10m
+        labels: {severity: critical}
+        annotations:
+          summary: Alerts do not reach an external Alertmanager
+          description: Requests from {{ $labels.instance }} to {{ $labels.alertmanager }} fail, or its queue has overflowed.
+          runbook_url: docs/reference/runbook.md#tricordalertmanagerfailing
 
       - alert: TricordNotificationCommitsFailing
         expr: increase(tricord_notifications_commit_failures_total[5m]) > 0
@@ -466,6 +549,15 @@ groups:
           description: >-
             The {{ $labels.file }} file on {{ $labels.instance }} is invalid. The previous configuration remains in effect.
           runbook_url: docs/reference/runbook.md#tricordreloadfailed
+
+      - alert: TricordStoredSetupUnusable
+        expr: tricord_stored_setup_unusable > 0
+        for: 5m
+        labels: {severity: critical}
+        annotations:
+          summary: '{{ $labels.instance }} cannot use stored receivers or scrape jobs'
+          description: It probably lacks the secret key. Unless another process has the key, they do not work.
+          runbook_url: docs/reference/runbook.md#tricordstoredsetupunusable
 
       - alert: TricordOperatorObjectsRejected
         expr: max by (kind) (tricord_operator_objects{state="rejected"}) > 0

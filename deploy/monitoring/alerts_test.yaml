@@ -109,7 +109,9 @@ tests:
       - {series: 'tricord_notifications_oldest_delivery_age_seconds{job="tricord", instance="p:1", tenant="default"}', values: 0x60 60+60x5 0x134}
       - {series: 'tricord_notifications_outbox_deliveries{job="tricord", instance="p:1", tenant="default"}', values: 0x60 300+100x5 0x134}
       - {series: 'tricord_notifications_commit_failures_total{job="tricord", instance="p:1", tenant="default"}', values: 0x60 9x140}
-      - {series: 'tricord_notifications_rejected_alerts_total{job="tricord", instance="p:1", tenant="default"}', values: 0x60 9x140}
+      - {series: 'tricord_rule_group_failing_rules{job="tricord", instance="p:1", tenant="default", rule_group="g"}', values: 0x60 1x5 0x134}
+      - {series: 'tricord_inspection_failures_total{job="tricord", instance="p:1"}', values: 0x60 3x140}
+      - {series: 'tricord_stored_setup_unusable{job="tricord", instance="p:1"}', values: 0x60 1x2 0x137}
       - {series: 'tricord_notifications_schedule_gap_seconds{job="tricord", instance="p:1", tenant="default", chain="a"}', values: 0x60 3600x5 0x134}
       - {series: 'tricord_trace_rules_last_reload_successful{job="tricord", instance="q:1"}', values: 1x60 0x3 1x140}
     promql_expr_test:
@@ -122,6 +124,7 @@ tests:
       - {series: 'tricord_probe_clock_offset_seconds{job="tricord", instance="q:1"}', values: -900x300}
       - {series: 'tricord_probe_isolated{job="tricord", instance="q:1"}', values: 1x300}
       - {series: 'tricord_metadata_node_out_of_service{job="tricord", instance="m:1", node_id="1", address="q:2", reason="slow_disk"}', values: 1x300}
+      - {series: 'tricord_metadata_node_out_of_service{job="tricord", instance="m:1", node_id="2", address="q:3", reason="dead"}', values: 1x300}
       - {series: 'up{job="tricord", instance="d:1"}', values: 0x300}
       - {series: 'tricord_build_info{job="tricord", instance="q:1", version="1"}', values: 1x300}
       - {series: 'tricord_build_info{job="tricord", instance="p:1", version="2"}', values: 1x300}
@@ -203,7 +206,7 @@ tests:
           - {labels: '{alertname="TricordDataDamaged"}', value: 1}
           - {labels: '{alertname="TricordDataNodeAway"}', value: 1}
           - {labels: '{alertname="TricordProcessDown"}', value: 1}
-          - {labels: '{alertname="TricordNodeOutOfService"}', value: 1}
+          - {labels: '{alertname="TricordNodeOutOfService"}', value: 2}
           - {labels: '{alertname="TricordProcessIsolated"}', value: 1}
           - {labels: '{alertname="TricordClockWrong"}', value: 1}
           - {labels: '{alertname="TricordSettingsDiffer"}', value: 1}
@@ -237,6 +240,18 @@ tests:
           - {labels: '{alertname="TricordShardsWithoutPrimary"}', value: 1}
           - {labels: '{alertname="TricordSpanMetricsOverLimit"}', value: 1}
           - {labels: '{alertname="TricordWritesRefused"}', value: 1}
+
+  - name: rolling restart without stale markers
+    interval: 1m
+    input_series:
+      - {series: 'tricord_build_info{job="tricord", instance="m:1", version="1"}', values: 1x20}
+      - {series: 'tricord_metadata_is_leader{job="tricord", instance="m:1"}', values: 1x20}
+      - {series: 'tricord_metadata_nodes{job="tricord", instance="m:1"}', values: 3x20}
+      - {series: 'tricord_metadata_nodes_alive{job="tricord", instance="m:1"}', values: 2x7 3x12}
+      - {series: 'tricord_metadata_node_out_of_service{job="tricord", instance="m:1", node_id="1", address="q:1", reason="dead"}', values: 1x3}
+      - {series: 'tricord_metadata_node_out_of_service{job="tricord", instance="m:1", node_id="2", address="q:2", reason="dead"}', values: _x4 1x3}
+    promql_expr_test:
+      - {expr: 'count_over_time(ALERTS{alertstate="firing"}[20m])', eval_time: 20m}
 
   - name: mixed builds
     interval: 5m
@@ -277,6 +292,48 @@ tests:
         eval_time: 56h
         exp_samples: [{labels: '{alertname="TricordBackupTooOld"}', value: 1}]
 
+  - name: weekly backups
+    interval: 5m
+    input_series:
+      - {series: tricord_backup_last_success_timestamp_seconds, values: 3600x700}
+      - {series: tricord_backup_interval_seconds, values: 604800x700}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertname="TricordBackupTooOld"}', eval_time: 56h}
+
+  - name: only a process that died without a replacement is down
+    interval: 1m
+    input_series:
+      # One proxy dies, one shuts down, and one restarts at its address.
+      - {series: 'tricord_shutdown_requested{job="tricord-proxy", instance="dead:1"}', values: 0x5}
+      - {series: 'process_start_time_seconds{job="tricord-proxy", instance="dead:1"}', values: 1x5}
+      - {series: 'tricord_shutdown_requested{job="tricord-proxy", instance="stopped:1"}', values: 0x5 1}
+      - {series: 'process_start_time_seconds{job="tricord-proxy", instance="stopped:1"}', values: 1x6}
+      - {series: 'tricord_shutdown_requested{job="tricord-proxy", instance="restarted:1"}', values: 0x7 _x2 0x20}
+      - {series: 'process_start_time_seconds{job="tricord-proxy", instance="restarted:1"}', values: 1x7 _x2 600x20}
+      - {series: 'tricord_build_info{job="tricord-proxy", instance="restarted:1"}', values: 1x7 _x2 1x20}
+      # An ingester dies, and another starts at a new address.
+      - {series: 'tricord_shutdown_requested{job="tricord-ingester", instance="old:1"}', values: 0x5}
+      - {series: 'process_start_time_seconds{job="tricord-ingester", instance="old:1"}', values: 1x5}
+      - {series: 'tricord_shutdown_requested{job="tricord-ingester", instance="new:1"}', values: _x8 0x22}
+      - {series: 'process_start_time_seconds{job="tricord-ingester", instance="new:1"}', values: _x8 480x22}
+      - {series: 'tricord_build_info{job="tricord-ingester", instance="new:1"}', values: _x8 1x22}
+      # A rolling update stops an ingester after its replacement is ready, and its last write fails.
+      - {series: 'tricord_shutdown_requested{job="tricord-ingester", instance="updated:1"}', values: 0x9}
+      - {series: 'process_start_time_seconds{job="tricord-ingester", instance="updated:1"}', values: 1x9}
+    promql_expr_test:
+      - expr: count by (host) (count_over_time(ALERTS{alertname="TricordProcessDown", alertstate="firing"}[30m]))
+        eval_time: 30m
+        exp_samples: [{labels: '{host="dead"}', value: 1}]
+
+  - name: no process is down while the whole cluster is suspended
+    interval: 1m
+    input_series:
+      - {series: 'tricord_shutdown_requested{job="tricord-proxy", instance="p:1"}', values: 0x5}
+      - {series: 'process_start_time_seconds{job="tricord-proxy", instance="p:1"}', values: 1x5}
+      - {series: 'tricord_build_info{job="tricord-proxy", instance="p:1"}', values: 1x5}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertname="TricordProcessDown"}', eval_time: 20m}
+
   - name: no metrics at all
     interval: 1m
     input_series:
@@ -286,3 +343,54 @@ tests:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
         eval_time: 6m
         exp_samples: [{labels: '{alertname="TricordAbsent"}', value: 1}]
+
+  - name: all ingesters stop after one was replaced
+    interval: 1m
+    input_series:
+      - {series: 'tricord_build_info{job="tricord-proxy", instance="p:1", version="1"}', values: 1x40}
+      - {series: 'tricord_build_info{job="tricord-ingester", instance="i:1", version="1"}', values: 1x5}
+      - {series: 'tricord_build_info{job="tricord-ingester", instance="i:2", version="1"}', values: _x6 1x14}
+    promql_expr_test:
+      - {expr: 'ALERTS{alertstate="firing"}', eval_time: 20m}
+      - expr: count by (alertname, job) (ALERTS{alertstate="firing"})
+        eval_time: 35m
+        exp_samples: [{labels: '{alertname="TricordAbsent", job="tricord-ingester"}', value: 1}]
+
+  - name: alerts that may be missed
+    interval: 1m
+    input_series:
+      - {series: 'tricord_build_info{job="tricord", instance="p:1", version="1"}', values: 1x120}
+      - {series: 'tricord_rule_group_failing_rules{job="tricord", instance="p:1", tenant="default", rule_group="g"}', values: 1x120}
+      - {series: 'tricord_rule_group_last_ignored_input_timestamp_seconds{job="tricord", instance="p:1", tenant="default", rule_group="g"}', values: 60+60x120}
+      - {series: 'tricord_rule_group_last_ignored_input_timestamp_seconds{job="tricord", instance="p:1", tenant="default", rule_group="healthy"}', values: 0x120}
+      - {series: 'prometheus_rule_group_iterations_missed_total{job="tricord", instance="p:1", tenant="default", rule_group="slow"}', values: 0+1x120}
+      - {series: 'prometheus_rule_group_iterations_missed_total{job="tricord", instance="p:1", tenant="default", rule_group="taken-over"}', values: _x90 7x30}
+      - {series: 'prometheus_rule_group_iterations_missed_total{job="tricord", instance="p:1", tenant="default", rule_group="suspended"}', values: 0x89 7x30}
+      - {series: 'tricord_rule_group_last_ignored_input_timestamp_seconds{job="tricord", instance="p:1", tenant="default", rule_group="backlog"}', values: 0x89 5400x30}
+      # Only this tenant can correct its rules.
+      - {series: 'tricord_rule_group_failing_rules{job="tricord", instance="p:1", tenant="shop"}', values: 1x120}
+      - {series: 'tricord_rule_group_last_ignored_input_timestamp_seconds{job="tricord", instance="p:1", tenant="shop"}', values: 60+60x120}
+      - {series: 'prometheus_rule_group_iterations_missed_total{job="tricord", instance="p:1", tenant="shop"}', values: 0+1x120}
+      - {series: 'prometheus_rule_group_iterations_missed_total{job="prometheus", instance="o:1"}', values: 0+1x120}
+      - {series: 'tricord_inspection_failures_total{job="tricord", instance="p:1"}', values: 0+1x120}
+      - {series: 'tricord_stored_setup_unusable{job="tricord", instance="p:1"}', values: 1x120}
+      - {series: 'tricord_notifications_rejected_alerts_total{job="tricord", instance="p:1", tenant="default"}', values: 0x94 1x25}
+      # Rejected alerts count in every tenant, because the limits are the server's.
+      - {series: 'tricord_notifications_rejected_alerts_total{job="tricord", instance="p:1", tenant="shop"}', values: 0+1x120}
+      - {series: 'prometheus_notifications_dropped_total{job="tricord", instance="p:1", alertmanager="full"}', values: 0x89 9x30}
+      - {series: 'prometheus_notifications_errors_total{job="tricord", instance="p:1", alertmanager="full"}', values: 0x120}
+      - {series: 'prometheus_notifications_dropped_total{job="tricord", instance="p:1", alertmanager="down"}', values: 0+1x120}
+      - {series: 'prometheus_notifications_errors_total{job="tricord", instance="p:1", alertmanager="down"}', values: 0+1x120}
+      - {series: 'prometheus_notifications_dropped_total{job="tricord", instance="p:1", alertmanager="restarted"}', values: 0x94 3 6 9 12x22}
+      - {series: 'prometheus_notifications_errors_total{job="tricord", instance="p:1", alertmanager="restarted"}', values: 0x94 3 6 9 12x22}
+    promql_expr_test:
+      - expr: count by (alertname) (ALERTS{alertstate="firing"})
+        eval_time: 100m
+        exp_samples:
+          - {labels: '{alertname="TricordAlertmanagerFailing"}', value: 2}
+          - {labels: '{alertname="TricordAlertsRejected"}', value: 2}
+          - {labels: '{alertname="TricordEvaluationsSkipped"}', value: 1}
+          - {labels: '{alertname="TricordInspectionFailing"}', value: 1}
+          - {labels: '{alertname="TricordRuleInputIgnored"}', value: 1}
+          - {labels: '{alertname="TricordRulesFailing"}', value: 1}
+          - {labels: '{alertname="TricordStoredSetupUnusable"}', value: 1}

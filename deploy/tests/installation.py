@@ -140,12 +140,18 @@ class Installation:
             time.sleep(interval_s)
 
     def watch_pods(self) -> None:
-        path = f"/api/v1/namespaces/{self.namespace}/pods?watch=1&timeoutSeconds=86400"
+        # Without a version, the API server waits for its cache to catch up with etcd.
+        # With etcd 3.4, that times out unless a pod changes within three seconds.
+        options = "watch=1&resourceVersion=0&timeoutSeconds=86400"
+        path = f"/api/v1/namespaces/{self.namespace}/pods?{options}"
         command = ["kubectl", "get", f"--raw={path}"]
         watch = subprocess.Popen(command, stdout=PIPE, stderr=PIPE, text=True)
         try:
             for line in watch.stdout:
                 event = json.loads(line)
+                if event["type"] == "ERROR":
+                    raise RuntimeError(event["object"]["message"])
+
                 pod = event["object"]
                 self.keep_logs(pod)
                 # A Job may need several attempts.

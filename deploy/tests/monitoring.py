@@ -37,6 +37,7 @@ AWAY = {
 }
 # Metrics that dashboards and alerts ask for, and no process of this cluster shows.
 NOT_SHOWN = {
+    "tricord_backup_interval_seconds": "a process that takes backups shows it",
     "tricord_backup_last_success_timestamp_seconds": "a process that takes backups shows it",
     "tricord_cold_failures_total": "only a data node with --cold-storage exposes it",
     "tricord_cold_missing_objects": "only a data node with --cold-storage exposes it",

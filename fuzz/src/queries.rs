@@ -170,6 +170,7 @@ fn fuzz_query_string(input: &[u8]) {
         has_no_store_header: false,
         allows_partial: false,
         now_ms,
+        warnings: Default::default(),
     });
 }
 

@@ -10,13 +10,11 @@ use tricord_remote_read::chunk::SampleSink;
 
 use crate::error::Error;
 use crate::filter::SeriesFilter;
+use crate::probe::{ProbeSampler, ProbeSet};
+use crate::time_series::{HISTOGRAMS_FIELD, SAMPLES_FIELD};
 
 /// A request is complete when it reaches this size before compression.
 const MAX_REQUEST_BYTES: usize = 4 << 20;
-/// The number of the `samples` field of a `TimeSeries`.
-pub(crate) const SAMPLES_FIELD: u32 = 2;
-/// The number of the `histograms` field of a `TimeSeries`.
-pub(crate) const HISTOGRAMS_FIELD: u32 = 4;
 
 /// The point in a source at which reading continues. It is stored in checkpoint files.
 #[derive(Clone, Copy, Debug, PartialEq, Serialize, Deserialize)]
@@ -45,6 +43,8 @@ pub struct WriteBatch {
     pub samples: u64,
     /// All data before this position is in this batch or an earlier one.
     pub position: SourcePosition,
+    /// The samples of the request that may be read back.
+    pub probes: ProbeSet,
 }
 
 /// Collects the series that a reader produces and emits them as [`WriteBatch`]es.
@@ -62,6 +62,7 @@ pub struct RequestBatcher {
     /// The current series: `labels_len` bytes of labels, followed by samples.
     series: Vec<u8>,
     labels_len: usize,
+    sampler: ProbeSampler,
 }
 
 impl RequestBatcher {
@@ -84,6 +85,7 @@ impl RequestBatcher {
             samples: 0,
             series: Vec::new(),
             labels_len: 0,
+            sampler: ProbeSampler::default(),
         }
     }
 
@@ -98,10 +100,15 @@ impl RequestBatcher {
         self.time_range = time_range;
     }
 
+    /// Replaces [`SeriesFilter::dropped_labels`] for subsequent series.
+    pub fn set_dropped_labels(&mut self, labels: &[(String, String)]) {
+        self.filter.dropped_labels = labels.to_vec();
+    }
+
     /// Records that all data before `position` has been read.
     ///
     /// # Errors
-    /// [`Error::Canceled`] if the receiver of the requests has stopped.
+    /// [`Error::Canceled`] if the receiver of the requests has stopped, or [`Error::MixedReplicas`].
     pub fn advance(&mut self, position: SourcePosition) -> Result<(), Error> {
         self.position = position;
         self.check_canceled()
@@ -110,21 +117,29 @@ impl RequestBatcher {
     /// Emits the pending samples and the current position.
     ///
     /// # Errors
-    /// [`Error::Canceled`] if the receiver of the requests has stopped.
+    /// [`Error::Canceled`] if the receiver of the requests has stopped, or [`Error::MixedReplicas`].
     pub fn flush(&mut self) -> Result<(), Error> {
         self.emit_request();
         self.check_canceled()
     }
 
+    pub(crate) fn filter(&self) -> &SeriesFilter {
+        &self.filter
+    }
+
     pub(crate) fn check_canceled(&self) -> Result<(), Error> {
+        if let Some(replicas) = &self.filter.ha_replicas {
+            replicas.check()?;
+        }
         if self.is_canceled { Err(Error::Canceled) } else { Ok(()) }
     }
 
     /// Starts a series. Returns `false` if it is not selected; the caller must then skip its samples.
-    pub(crate) fn begin_series(&mut self, labels: &[(&str, &str)]) -> bool {
+    /// The filter does not apply to the labels in `kept`.
+    pub(crate) fn begin_series(&mut self, labels: &[(&str, &str)], kept: &[(&str, &str)]) -> bool {
         self.move_series_to_request();
         self.series.clear();
-        let is_selected = self.filter.encode_labels(labels, &mut self.series);
+        let is_selected = self.filter.encode_labels(labels, kept, &mut self.series);
         self.labels_len = self.series.len();
         is_selected
     }
@@ -149,6 +164,7 @@ impl RequestBatcher {
     fn move_series_to_request(&mut self) {
         if self.series.len() > self.labels_len {
             put::bytes(1, &self.series, &mut self.request);
+            self.sampler.add(&self.series, self.labels_len);
             self.series.truncate(self.labels_len);
         }
     }
@@ -156,10 +172,11 @@ impl RequestBatcher {
     fn emit_request(&mut self) {
         self.move_series_to_request();
         let samples = std::mem::take(&mut self.samples);
+        let probes = self.sampler.finish_request();
         // Compression fails only above 4 GiB, and the readers limit their input to much less.
         self.is_canceled = self.is_canceled
             || match snap::raw::Encoder::new().compress_vec(&self.request) {
-                Ok(body) => !(self.emit)(WriteBatch { body, samples, position: self.position }),
+                Ok(body) => !(self.emit)(WriteBatch { body, samples, position: self.position, probes }),
                 Err(_) => true,
             };
         self.request.clear();
@@ -229,4 +246,36 @@ fn encode_histogram(t_ms: i64, start_ms: i64, histogram: &FloatHistogram) -> Vec
         put::varint(17, start_ms as u64, &mut out);
     }
     out
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::HashSet;
+    use std::sync::mpsc;
+
+    use super::*;
+
+    #[test]
+    fn probes_are_bounded_and_cover_the_whole_import() {
+        let (sender, batches) = mpsc::channel();
+        let emit = move |batch: WriteBatch| sender.send(batch).is_ok();
+        let mut batcher = RequestBatcher::new(SeriesFilter::default(), SourcePosition::START, 1000, emit);
+        for slice in 0..10 {
+            for pod in 0..100 {
+                assert!(batcher.begin_series(&[("__name__", "up"), ("pod", pod.to_string().as_str())], &[]));
+                (0..200).for_each(|index| batcher.push_float(slice * 200 + index, 0, 1.0));
+            }
+        }
+        batcher.flush().unwrap();
+
+        let mut merged = ProbeSet::default();
+        batches.try_iter().for_each(|batch| merged.merge(batch.probes));
+        assert_eq!(merged.probes().count(), 200);
+        for probe in merged.probes() {
+            assert!(probe.labels.name() == "up" && probe.times_ms.len() <= 65, "{probe:?}");
+            assert_eq!(probe.times_ms.last(), Some(&(probe.times_ms[0] + 199)));
+        }
+        let slices: HashSet<i64> = merged.probes().map(|probe| probe.times_ms[0]).collect();
+        assert_eq!(slices.len(), 10);
+    }
 }

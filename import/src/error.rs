@@ -17,6 +17,9 @@ pub enum Error {
     /// The data has an unknown format or exceeds a limit.
     #[error("{0}")]
     Unsupported(String),
+    /// The source has several replicas of an HA cluster.
+    #[error("{0}")]
+    MixedReplicas(String),
     /// The receiver of the requests has stopped.
     #[error("the import was canceled")]
     Canceled,
@@ -34,7 +37,7 @@ impl Error {
             Self::Io(message) => Self::Io(format!("{location}: {message}")),
             Self::Corrupt(message) => Self::Corrupt(format!("{location}: {message}")),
             Self::Unsupported(message) => Self::Unsupported(format!("{location}: {message}")),
-            Self::Canceled => Self::Canceled,
+            Self::MixedReplicas(_) | Self::Canceled => self,
         }
     }
 }

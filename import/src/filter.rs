@@ -1,7 +1,11 @@
 //! Selects the series to import and rewrites their labels.
 
+mod ha_replicas;
+
 use tricord_model::protobuf::put;
 use tricord_model::{METRIC_NAME, Matcher};
+
+pub use ha_replicas::HaReplicas;
 
 /// The series to import, and the changes to their labels.
 #[derive(Clone, Debug, Default)]
@@ -16,18 +20,30 @@ pub struct SeriesFilter {
     pub added_labels: Vec<(String, String)>,
     /// Returns the new value of an `le` or `quantile` label, if it differs.
     pub normalize_bound: Option<fn(&str) -> Option<String>>,
+    /// Set if the server deduplicates HA pairs. It applies after all other changes.
+    pub ha_replicas: Option<HaReplicas>,
 }
 
 impl SeriesFilter {
+    /// Returns whether the selectors select a series.
+    pub(crate) fn is_match(&self, labels: &[(&str, &str)]) -> bool {
+        let matches = |matcher: &Matcher| matcher.matches(label_value(labels, &matcher.name));
+        self.selectors.is_empty() || self.selectors.iter().any(|selector| selector.iter().all(matches))
+    }
+
     /// Returns whether the series is selected. If so, appends its new labels to `out` as the label fields of
-    /// a remote write `TimeSeries`.
-    pub(crate) fn encode_labels(&self, labels: &[(&str, &str)], out: &mut Vec<u8>) -> bool {
-        let get = |name: &str| labels.iter().find(|label| label.0 == name).map_or("", |label| label.1);
-        let matches =
-            |selector: &Vec<Matcher>| selector.iter().all(|matcher| matcher.matches(get(&matcher.name)));
-        if !self.selectors.is_empty() && !self.selectors.iter().any(matches) {
+    /// a remote write `TimeSeries`. `kept` has further labels, which are neither matched nor changed.
+    pub(crate) fn encode_labels(
+        &mut self,
+        labels: &[(&str, &str)],
+        kept: &[(&str, &str)],
+        out: &mut Vec<u8>,
+    ) -> bool {
+        if !self.is_match(labels) {
             return false;
         }
+
+        let get = |name: &str| label_value(labels, name);
         let bound_name = if get(METRIC_NAME).ends_with("_bucket") { "le" } else { "quantile" };
         let bound = self.normalize_bound.and_then(|normalize| normalize(get(bound_name)));
         let mut result: Vec<(&str, &str)> = Vec::with_capacity(labels.len() + self.added_labels.len());
@@ -41,7 +57,12 @@ impl SeriesFilter {
             }
         }
         result.extend(self.added_labels.iter().map(|(name, value)| (name.as_str(), value.as_str())));
+        result.extend_from_slice(kept);
+        if self.ha_replicas.as_mut().is_some_and(|replicas| !replicas.remove_label(&mut result)) {
+            return false;
+        }
         result.sort_unstable();
+
         let mut label = Vec::new();
         for (name, value) in result {
             label.clear();
@@ -51,4 +72,9 @@ impl SeriesFilter {
         }
         true
     }
+}
+
+/// Returns the value of a label, which is empty if the label is missing.
+pub(crate) fn label_value<'a>(labels: &[(&str, &'a str)], name: &str) -> &'a str {
+    labels.iter().find(|label| label.0 == name).map_or("", |label| label.1)
 }

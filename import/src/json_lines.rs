@@ -64,7 +64,7 @@ fn read_line(input: &mut dyn BufRead, line: &mut Vec<u8>) -> Result<bool, Error>
 }
 
 fn push_series(series: &SeriesBatch, batcher: &mut RequestBatcher) {
-    if !batcher.begin_series(&series.labels.iter().collect::<Vec<_>>()) {
+    if !batcher.begin_series(&series.labels.iter().collect::<Vec<_>>(), &[]) {
         return;
     }
     for sample in &series.samples {

@@ -2,7 +2,8 @@
 //!
 //! A reader ([`TsdbSource`], [`remote_read`] or [`json_lines`]) passes series to a [`RequestBatcher`], which
 //! filters them and encodes remote write requests. Each request carries the [`SourcePosition`] at which the
-//! import can resume once that request and all earlier ones are acknowledged.
+//! import can resume once that request and all earlier ones are acknowledged, and a [`probe`] of its samples to
+//! read back.
 //!
 //! A data node keeps a memtable for each window that receives samples. Sources are therefore read in time
 //! slices, oldest first, rather than series by series.
@@ -14,10 +15,12 @@ mod batcher;
 mod error;
 mod filter;
 pub mod json_lines;
+pub mod probe;
 pub mod remote_read;
+mod time_series;
 mod tsdb;
 
 pub use batcher::{RequestBatcher, SourcePosition, WriteBatch};
 pub use error::Error;
-pub use filter::SeriesFilter;
+pub use filter::{HaReplicas, SeriesFilter};
 pub use tsdb::TsdbSource;

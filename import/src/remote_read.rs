@@ -2,12 +2,12 @@
 
 use std::io::BufRead;
 
-use tricord_model::protobuf;
 use tricord_remote_read::SeriesSink;
 pub use tricord_remote_read::encode_request;
 
-use crate::batcher::{HISTOGRAMS_FIELD, RequestBatcher, SAMPLES_FIELD};
+use crate::batcher::RequestBatcher;
 use crate::error::Error;
+use crate::time_series::{HISTOGRAMS_FIELD, SAMPLES_FIELD, histogram_time_ms, sample_time_ms};
 
 /// Passes the series of a response to the batcher.
 ///
@@ -18,21 +18,23 @@ pub fn read_response(
     body: impl BufRead,
     batcher: &mut RequestBatcher,
 ) -> Result<(), Error> {
-    Ok(tricord_remote_read::read_response(content_type, body, batcher)?)
+    let result = tricord_remote_read::read_response(content_type, body, batcher);
+    batcher.check_canceled()?;
+    Ok(result?)
 }
 
 /// Remote write uses the same messages, so samples and histograms are copied without decoding them.
 impl SeriesSink for RequestBatcher {
     fn start_series(&mut self, labels: &[(&str, &str)]) -> bool {
-        self.begin_series(labels)
+        self.begin_series(labels, &[])
     }
 
     fn push_sample_message(&mut self, message: &[u8]) {
-        self.push_encoded(SAMPLES_FIELD, protobuf::number(message, 2) as i64, message);
+        self.push_encoded(SAMPLES_FIELD, sample_time_ms(message), message);
     }
 
     fn push_histogram_message(&mut self, message: &[u8]) {
-        self.push_encoded(HISTOGRAMS_FIELD, protobuf::number(message, 15) as i64, message);
+        self.push_encoded(HISTOGRAMS_FIELD, histogram_time_ms(message), message);
     }
 
     fn is_stopped(&self) -> bool {

@@ -97,7 +97,8 @@ impl TsdbSource {
         maxima.into_values().fold(0, u64::saturating_add)
     }
 
-    /// Reads the samples in `range`, starting at the batcher's position, in slices of `slice_len_ms`.
+    /// Reads the samples in `range`, starting at the batcher's position, in slices of `slice_len_ms`. First
+    /// calls `warn` for the blocks that have no selected series.
     ///
     /// # Errors
     /// If a block is unreadable or corrupt, or has an unsupported format.
@@ -106,10 +107,13 @@ impl TsdbSource {
         range: &RangeInclusive<i64>,
         slice_len_ms: i64,
         batcher: &mut RequestBatcher,
+        warn: fn(&str),
     ) -> Result<(), Error> {
         let slice_len_ms = slice_len_ms.max(1);
         let resume = batcher.position();
         let mut plans = self.plan(range, slice_len_ms);
+        remove_unmatched(&mut plans, batcher.filter())?.iter().for_each(|warning| warn(warning));
+
         let total: f64 = plans.iter().map(|plan| plan.samples_per_slice * slice_count(&plan.slices)).sum();
         let (mut done, mut slice) = (0.0, i64::MIN);
         while let Some(next) = plans.iter().map(|plan| slice.max(*plan.slices.start())).min() {
@@ -183,11 +187,29 @@ impl BlockPlan<'_> {
         batcher.set_time_range(range.clone());
         let count = reader.series_count();
         for series in first_series..count {
-            reader.read_series(series, range, &self.meta.external_labels, batcher)?;
+            reader.read_series(series, range, self.meta, batcher)?;
             batcher.advance(position(series + 1, count))?;
         }
         Ok(())
     }
+}
+
+/// Removes the plans of blocks in which `filter` selects no series, and returns the warnings about them.
+fn remove_unmatched(plans: &mut Vec<BlockPlan<'_>>, filter: &SeriesFilter) -> Result<Vec<String>, Error> {
+    if filter.selectors.is_empty() {
+        return Ok(Vec::new());
+    }
+
+    let mut unmatched = Vec::new();
+    for plan in std::mem::take(plans) {
+        let meta = plan.meta;
+        let has_match = BlockReader::open(&meta.dir).and_then(|mut reader| reader.has_match(meta, filter));
+        match has_match.map_err(|error| error.at(format_args!("block {}", meta.dir.display())))? {
+            true => plans.push(plan),
+            false => unmatched.push(meta),
+        }
+    }
+    Ok(selection::describe_unmatched(&unmatched, filter))
 }
 
 fn slice_count(slices: &RangeInclusive<i64>) -> f64 {

@@ -8,7 +8,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use foldhash::HashMap;
 use parking_lot::Mutex;
 use prometheus_client::metrics::gauge::Gauge;
@@ -332,9 +331,19 @@ struct WriteRound<'a> {
 }
 
 impl WriteRound<'_> {
-    fn origins(&self, shard: ShardId) -> Bytes {
-        let index = self.batches.binary_search_by_key(&shard, |shard_batch| shard_batch.shard);
-        index.map(|index| self.batches[index].origins.clone()).unwrap_or_default()
+    fn shard_write(&self, part: &ShardPart) -> pb::ShardWrite {
+        let index = self.batches.binary_search_by_key(&part.shard, |shard_batch| shard_batch.shard);
+        let shard_batch = index.ok().map(|index| &self.batches[index]);
+        let continuation = shard_batch.and_then(|shard_batch| shard_batch.continuation);
+
+        pb::ShardWrite {
+            shard: part.shard.0,
+            epoch: part.epoch.0,
+            batch: part.body.clone(),
+            series: self.series_quotas.get(&part.shard).copied(),
+            origins: shard_batch.map(|shard_batch| shard_batch.origins.clone()).unwrap_or_default(),
+            continuation: continuation.map(|(first_ms, last_ms)| pb::TimeRange { first_ms, last_ms }),
+        }
     }
 }
 
@@ -344,17 +353,10 @@ impl PrimaryRequest for WriteRound<'_> {
         let bytes = parts.iter().map(|part| part.body.len()).sum();
         let _in_flight = self.forwarder.acquire_node_capacity(*node, bytes, message.deadline).await?;
 
-        let shard = |part: &ShardPart| pb::ShardWrite {
-            shard: part.shard.0,
-            epoch: part.epoch.0,
-            batch: part.body.clone(),
-            series: self.series_quotas.get(&part.shard).copied(),
-            origins: self.origins(part.shard),
-        };
         let request = pb::WriteRequest {
             cluster_id: map.cluster_id.clone(),
             tenant: self.tenant.as_str().to_owned(),
-            shards: parts.iter().map(shard).collect(),
+            shards: parts.iter().map(|part| self.shard_write(part)).collect(),
             timeout_ms: message.timeout_ms(),
             internal: self.forwarder.is_internal,
             ..Default::default()

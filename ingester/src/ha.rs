@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::gauge::Gauge;
 use quick_cache::sync::Cache;
-use tricord_model::Tenant;
+use tricord_model::{Labels, Tenant};
 use tricord_runtime::Metrics as Registry;
 use tricord_wire::proto::datanode as pb;
 
@@ -89,6 +89,13 @@ impl HaTracker {
                 "Requests of standby HA replicas that are waiting for the elected replica",
             ),
         }))
+    }
+
+    /// Gives an imported series the labels that deduplication gives to current samples, without an election.
+    pub(crate) fn remove_replica_label(&self, labels: &mut Labels) {
+        if labels.get(&self.cluster_label).is_some() && labels.get(&self.replica_label).is_some() {
+            *labels = labels.filtered(|name| name != self.replica_label);
+        }
     }
 
     /// Returns the cached election of an HA cluster, which is empty for a new cluster. The error names the

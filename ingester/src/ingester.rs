@@ -3,6 +3,7 @@
 
 mod send;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,7 +23,7 @@ use crate::ha::HaTracker;
 use crate::in_flight::InFlightLimiter;
 use crate::label_cache::LabelCache;
 use crate::limits::TenantLimiter;
-use crate::log_rules::LogRules;
+use crate::log_rules::{LogRules, RetryKeyProvider};
 use crate::metrics::IngesterMetrics;
 use crate::outcome::{WriteOutcome, WrittenCounts};
 use crate::route::stream_spreading::StreamSpreader;
@@ -52,6 +53,9 @@ pub struct IngesterDeps {
     pub scheduler: FairScheduler,
 }
 
+/// The period and the grace time of jobs in seconds, by the keys of their heartbeats.
+pub(crate) type JobSchedules = BTreeMap<String, [f64; 2]>;
+
 /// The state of the write path, shared by all listeners.
 pub struct Ingester {
     pub(crate) config: Config,
@@ -62,11 +66,14 @@ pub struct Ingester {
     /// Set if HA deduplication is enabled.
     pub(crate) ha: Option<Arc<HaTracker>>,
     pub(crate) in_flight: InFlightLimiter,
+    /// The publisher's copy, which heartbeats use without a metadata quorum.
+    pub(crate) job_schedules: RwLock<BTreeMap<Tenant, JobSchedules>>,
     pub(crate) label_cache: Arc<LabelCache>,
     /// The OTLP settings for a cluster that does not derive `instance`, and for one that does.
     translations: [Arc<TranslationConfig>; 2],
     spreader: Option<Arc<StreamSpreader>>,
     log_rules: RwLock<Option<Arc<LogRules>>>,
+    retry_keys: RetryKeyProvider,
     write_rules: WriteRuleCache,
     pub(crate) metrics: IngesterMetrics,
     usage: UsageTracker,
@@ -115,6 +122,7 @@ impl Ingester {
             forwarder,
             ha: HaTracker::new(&config, &deps.metrics),
             in_flight,
+            job_schedules: RwLock::default(),
             translations: [Arc::new(config.otlp.clone()), Arc::new(deriving)],
             label_cache,
             spreader: StreamSpreader::new(
@@ -122,6 +130,7 @@ impl Ingester {
                 metrics.spread_records.clone(),
             ),
             log_rules: RwLock::default(),
+            retry_keys: RetryKeyProvider::default(),
             write_rules: WriteRuleCache::default(),
             metrics,
             usage: UsageTracker::new(&deps.metrics),
@@ -248,6 +257,9 @@ impl Ingester {
             spreader.wait_until_loaded(map.format_level).await;
         }
 
+        let log_rules = self.log_rules.read().clone();
+        let retry_key = self.retry_keys.for_request(log_rules.as_deref(), tenant).await;
+
         let shards = map.shard_count();
         let now_ns = now_ms().saturating_mul(1_000_000);
         let request_spreader = self
@@ -257,8 +269,9 @@ impl Ingester {
 
         let router = ShardRouter::new(tenant.clone(), shards, self.limiter.limits_for(tenant), bytes)
             .with_spreader(request_spreader)
+            .with_retry_key(retry_key)
             .with_write_rules(write_rules);
-        Ok(router.with_log_rules(self.log_rules.read().clone(), tenant))
+        Ok(router.with_log_rules(log_rules, tenant))
     }
 
     /// Returns the accepted and rejected usage of each tenant in this process, with its configured limits.
@@ -321,6 +334,7 @@ impl Ingester {
     /// Replaces the log rules. The new rules apply from the next request.
     pub fn set_log_rules(&self, mut rules: LogRules) {
         rules.register_counters(|rule, result| self.metrics.log_rule_counter(rule, result));
+        self.retry_keys.prepare(&rules, &self.forwarder.cluster);
         *self.log_rules.write() = Some(Arc::new(rules));
     }
 

@@ -13,7 +13,8 @@
 //! `tricord_ingest_types` defines the results of all stages.
 //!
 //! `scrape` pulls metrics from targets, and passes them to the same stages. `receive::kafka` does the same with
-//! the batches of the crate `tricord_kafka`.
+//! the batches of the crate `tricord_kafka`. `pushed` keeps the Pushgateway's groups and the schedules of jobs in the
+//! configuration store, and repeats their samples.
 //!
 //! The shard's primary, not the ingester, decides whether a sample is too old, too new or a duplicate.
 //!
@@ -28,6 +29,7 @@ mod ha;
 mod in_flight;
 mod ingester;
 mod metrics;
+mod pushed;
 pub mod receive;
 mod request_route;
 mod scrape;
@@ -44,11 +46,12 @@ pub use config::Config;
 pub use decode::DecodedRequest;
 pub use ingester::{Ingester, IngesterDeps};
 pub use log_rules::{DryRunRecord, KeySource, LogRules};
+pub use pushed::publish_pushed_groups;
 #[doc(hidden)]
 pub use receive::split_messages;
 pub use receive::{
-    ListenAddress, ListenerProtocol, ProtocolListener, grpc_routes, is_write_path, kafka_writer, not_found,
-    router,
+    ImportTarget, ListenAddress, ListenerProtocol, ProtocolListener, grpc_routes, is_write_path,
+    kafka_writer, not_found, router,
 };
 pub use scrape::Scraper;
 pub use server::{IngesterListeners, run};

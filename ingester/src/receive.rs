@@ -8,6 +8,8 @@ pub(crate) mod body;
 mod elasticsearch;
 mod grpc;
 mod grpc_framing;
+mod heartbeats;
+mod import_target;
 mod journald;
 mod json_lines;
 mod json_logs;
@@ -19,6 +21,7 @@ mod not_found;
 mod otlp;
 mod otlp_profiles;
 mod pipeline;
+mod pushgateway;
 mod pyroscope;
 mod remote_write;
 mod retry;
@@ -39,7 +42,7 @@ use futures::FutureExt;
 use http::HeaderMap;
 use http::header::RETRY_AFTER;
 use parking_lot::Mutex;
-use tricord_api::{BindEndpoint, routes};
+use tricord_api::{ApiError, BindEndpoint, routes};
 use tricord_ingest_types::writable_tenant;
 use tricord_model::Tenant;
 
@@ -47,9 +50,11 @@ use crate::decode::otlp::OtlpSignal;
 use crate::error::Error;
 use crate::ingester::Ingester;
 use crate::metrics::{ProtocolLabel, RequestLabels};
+use crate::pushed::GroupStore;
 use crate::request_route::{RouteScope, with_route};
 
 pub use grpc::routes as grpc_routes;
+pub use import_target::ImportTarget;
 pub use kafka::kafka_writer;
 pub use listener::{ListenAddress, ListenerProtocol, ProtocolListener};
 pub use not_found::{is_write_path, not_found};
@@ -62,7 +67,14 @@ pub use syslog::split_messages;
 pub fn router(ingester: Arc<Ingester>) -> Router {
     let otlp = |signal: OtlpSignal| handler(move |ingester, request| otlp::export(ingester, signal, request));
 
-    let routes = Router::new()
+    let group_routes: Router = Router::new()
+        .bind(&routes::ingestion::PUSH_GROUP, handler(pushgateway::change))
+        .bind(&routes::ingestion::LIST_GROUPS, handler(pushgateway::list))
+        .bind(&routes::ingestion::SEND_HEARTBEAT, handler(heartbeats::change))
+        .bind(&routes::ingestion::DELETE_HEARTBEAT, handler(heartbeats::change))
+        .with_state(Arc::new(GroupStore::new(Arc::clone(&ingester))));
+
+    let routes: Router = Router::new()
         .bind(&routes::ingestion::REMOTE_WRITE, handler(remote_write::write))
         .bind(&routes::ingestion::IMPORT_JSON, handler(json_lines::import))
         .bind(&routes::ingestion::IMPORT_TEXT, handler(text::import))
@@ -82,20 +94,19 @@ pub fn router(ingester: Arc<Ingester>) -> Router {
         .bind(&routes::ingestion::OTLP_LOGS, otlp(OtlpSignal::Logs))
         .bind(&routes::ingestion::OTLP_PROFILES, handler(otlp_profiles::export))
         .with_state(Arc::clone(&ingester));
-    ingester.config().cors().apply(routes)
+    ingester.config().cors().apply(routes.merge(group_routes))
 }
 
 /// Wraps a receiver in a handler that sets the current route and delays rate-limited responses. A router layer
 /// could do the same, but would be boxed and cloned for every request.
-fn handler<R, F>(
-    receive: R,
-) -> impl Fn(State<Arc<Ingester>>, Request) -> RouteScope + Clone + Send + Sync + 'static
+fn handler<S, R, F>(receive: R) -> impl Fn(State<S>, Request) -> RouteScope + Clone + Send + Sync + 'static
 where
-    R: Fn(Arc<Ingester>, Request) -> F + Clone + Send + Sync + 'static,
+    S: 'static,
+    R: Fn(S, Request) -> F + Clone + Send + Sync + 'static,
     F: Future<Output = Response> + Send + 'static,
 {
-    move |State(ingester), request| {
-        with_route(request, |request| receive(ingester, request).then(throttle_delay::apply_delay))
+    move |State(state), request| {
+        with_route(request, |request| receive(state, request).then(throttle_delay::apply_delay))
     }
 }
 
@@ -172,6 +183,14 @@ fn error_response(error: &Error, body: impl IntoResponse) -> Response {
     }
     throttle_delay::delay_if_rate_limited(&mut response, error);
     response
+}
+
+/// Builds the response of a JSON API.
+fn api_response(result: Result<impl IntoResponse, Error>) -> Response {
+    match result {
+        Ok(response) => response.into_response(),
+        Err(error) => error_response(&error, ApiError::new(error.http_status(), error.to_string())),
+    }
 }
 
 /// Rounds a delay up to whole seconds for `Retry-After`. The minimum is 1.

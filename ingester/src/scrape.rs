@@ -7,14 +7,15 @@
 //!
 //! `pool` keeps one `target_loop` running for each owned target of a job. The loop gets a response from
 //! `fetch`, turns it into shard batches with `convert`, and passes them to `writer`, which retries failed
-//! writes in the background. `profiles` pulls the profiles of the targets that have opted in.
+//! writes in the background. `profiles` pulls the profiles of the targets that have opted in. For a job with probes,
+//! `probe` takes the place of `fetch`.
 
 mod convert;
-mod ending_series;
 mod fetch;
 mod labeler;
 mod metrics;
 mod pool;
+mod probe;
 mod profiles;
 mod series_cache;
 mod target_loop;

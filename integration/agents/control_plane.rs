@@ -13,11 +13,14 @@ use tokio::process::{Child, Command};
 use tokio::sync::Mutex;
 use tokio_tungstenite::tungstenite::Message;
 use tricord_model::protobuf::{self, put};
-use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess, TestClient, eventually};
+use tricord_testkit::{
+    ClusterTopology, LocalCluster, SingleProcess, SpanKind, TestClient, TestSpan, eventually, now_ns,
+};
 
 use super::fixture::{BINARY, TIMEOUT, call_grpc};
 use crate::client_scripts::{node_script, python_script};
 use crate::faults::run_tricord;
+use crate::traces::span_metrics::SHORT_INTERVAL_FLAG;
 
 const AGENTS: &str = "/api/v1/agents";
 const POLICY: &str = "/api/v1/agents/policies/checkout";
@@ -138,6 +141,83 @@ async fn rollout_reaches_the_same_agents_through_any_proxy_and_halts_on_failure(
     Ok(())
 }
 
+/// Only the root span records the rate. Entities apply it to the whole trace, and the other counts have a warning.
+#[tokio::test(flavor = "multi_thread")]
+async fn requests_under_a_sampling_policy_are_weighted_or_marked() -> Result<()> {
+    let server = SingleProcess::builder(BINARY).flags(["--shards=1", SHORT_INTERVAL_FLAG]).start().await?;
+    let client = server.client();
+
+    // Past causes affect only the queries that read their time.
+    let past_s = now_ns() / 1_000_000_000 - 3 * 86_400;
+    for cause in ["root_sampled", "outage_intervals"] {
+        client.import(&format!("traces_spanmetrics_{cause}_total{{slot=\"0\"}} 1 {past_s}000\n")).await?;
+    }
+    for (query, has_warnings) in
+        [("rate(traces_spanmetrics_calls_total[4d])", true), ("traces_spanmetrics_calls_total", false)]
+    {
+        eventually(TIMEOUT, || async {
+            let text = client.get("/api/v1/query", &[("query", query)]).await?.success()?.text();
+            let found = ["only in root spans", "shard was unavailable"].map(|warning| text.contains(warning));
+            ensure!(found == [has_warnings; 2], "{query}: {text}");
+            Ok(())
+        })
+        .await?;
+    }
+
+    if cfg!(feature = "sql") {
+        let query = ("query", "SELECT count(*) FROM samples WHERE name = $name");
+        for (name, has_warnings) in [("traces_service_graph_request_total", true), ("up", false)] {
+            eventually(TIMEOUT, || async {
+                let text = client.get("/api/v1/sql", &[query, ("param_name", name)]).await?.success()?.text();
+                let found =
+                    ["only in root spans", "shard was unavailable"].map(|warning| text.contains(warning));
+                ensure!(found == [has_warnings; 2], "{name}: {text}");
+                Ok(())
+            })
+            .await?;
+        }
+    }
+
+    let start_ns = now_ns() - 5_000_000_000;
+    let span = |trace: u64, id: u64| {
+        TestSpan::new(trace, id, "GET /", start_ns, start_ns + 1_000_000).with_kind(SpanKind::Server)
+    };
+    for (trace, prefix) in [(1, "sampler"), (2, "jaeger.sampler")] {
+        let sampler = json!([
+            {"key": format!("{prefix}.type"), "value": {"stringValue": "probabilistic"}},
+            {"key": format!("{prefix}.param"), "value": {"doubleValue": 0.25}},
+        ]);
+        client
+            .export_spans(&[("service.name", "web")], &[span(trace, 1).with_field("attributes", sampler)])
+            .await?;
+        client.export_spans(&[("service.name", "pay")], &[span(trace, 2).with_parent(1_u64)]).await?;
+    }
+
+    let list = client.get_json("/api/v1/entities", &[("kind", "service")]).await?;
+    let entities = list["data"]["entities"].as_array().context("no entities")?;
+    ensure!(entities.len() == 2 && entities.iter().all(|entity| entity["requests"] == 8.0), "{list}");
+
+    eventually(TIMEOUT, || ensure_counts_warn(&client, "only in root spans")).await?;
+    put_policy(&client, POLICY, &json!({"sampling": {"rate": 0.25}})).await?;
+    eventually(TIMEOUT, || ensure_counts_warn(&client, "agent policy samples traces")).await
+}
+
+async fn ensure_counts_warn(client: &TestClient, warning: &str) -> Result<()> {
+    for (path, query) in [
+        ("/api/v1/services", ("window", "15m")),
+        ("/api/v1/query", ("query", "traces_spanmetrics_calls_total")),
+        ("/tempo/api/metrics/query", ("q", "{} | count_over_time()")),
+    ] {
+        eventually(TIMEOUT, || async {
+            let text = client.get(path, &[query]).await?.success()?.text();
+            ensure!(text.contains(warning), "{path}: {text}");
+            Ok(())
+        })
+        .await?;
+    }
+    Ok(())
+}
+
 /// The submessages of a gRPC sampling strategy.
 #[derive(Clone, PartialEq, prost::Message)]
 struct EncodedStrategy {
@@ -165,13 +245,20 @@ async fn jaeger_client_follows_sampling_policies() -> Result<()> {
     std::fs::write(&file, yaml.encode_utf16().flat_map(u16::to_le_bytes).collect::<Vec<u8>>())?;
     run_tricord(&["agents", "set", "checkout", &file.to_string_lossy(), "--url", server.http()]).await?;
     sampler.wait_until(|kept: &Value| is_quarter(&kept["browse"]) && kept["pay"] == 2000).await?;
-    assert_eq!(
-        get(&client, "/api/sampling?service=cart").await?,
-        json!({"strategyType": "PROBABILISTIC", "probabilisticSampling": {"samplingRate": 0.25}})
-    );
-    let method = "/jaeger.api_v2.SamplingManager/GetSamplingStrategy";
-    let strategies: Vec<EncodedStrategy> =
-        call_grpc(server.http(), method, &[], vec!["checkout".to_owned()]).await?;
+
+    // Each proxy polls the policies, so the next one behind a balancer may not have the change yet.
+    let expected = json!({"strategyType": "PROBABILISTIC", "probabilisticSampling": {"samplingRate": 0.25}});
+    let strategies = eventually(TIMEOUT, || async {
+        let strategy = get(&client, "/api/sampling?service=cart").await?;
+        ensure!(strategy == expected, "{strategy}");
+
+        let method = "/jaeger.api_v2.SamplingManager/GetSamplingStrategy";
+        let strategies: Vec<EncodedStrategy> =
+            call_grpc(server.http(), method, &[], vec!["checkout".to_owned()]).await?;
+        ensure!(!strategies[0].operations.is_empty(), "the strategy has no operations");
+        Ok(strategies)
+    })
+    .await?;
     assert_eq!(f64::from_bits(protobuf::number(&strategies[0].probability, 1)), 0.25);
     assert_eq!(protobuf::text(protobuf::bytes(&strategies[0].operations, 3), 1), "pay");
 
@@ -193,7 +280,9 @@ async fn resumed_restore_keeps_policies_halts_and_tokens() -> Result<()> {
     let source = SingleProcess::builder(BINARY).flags(["--shards=2"]).start().await?;
     let target = SingleProcess::builder(BINARY).flags(["--shards=2"]).start().await?;
     for level in ["info", "debug"] {
-        put_policy(&source.client(), POLICY, &level_policy(level, 100)).await?;
+        let body = json!({"config": {"body": level}});
+        put_policy(&source.client(), POLICY, &body).await?;
+        run_offer(&source.client(), level).await?;
     }
     run_tricord(&["agents", "rollback", "checkout", "--url", source.http()]).await?;
     for name in ["first", "second"] {
@@ -231,6 +320,71 @@ fn agent_message(sequence: u64) -> Vec<u8> {
 
 fn offered_body(response: &[u8]) -> &[u8] {
     [3, 1, 1, 2, 1].into_iter().fold(response, protobuf::bytes)
+}
+
+/// Sends the full state of an agent that reports its health but no status, and returns the offered body.
+async fn report_health(client: &TestClient, is_healthy: bool) -> Result<Vec<u8>> {
+    let mut health = Vec::new();
+    put::varint(1, u64::from(is_healthy), &mut health);
+    let mut message = agent_message(0);
+    put::bytes(5, &health, &mut message);
+
+    let response = client.post("/v1/opamp", &[PROTOBUF], message).await?.success()?;
+    Ok(offered_body(&response.body).to_vec())
+}
+
+/// Polls until the agent is offered `body`, and then reports good health with it.
+async fn run_offer(client: &TestClient, body: &str) -> Result<()> {
+    eventually(TIMEOUT, || async {
+        ensure!(report_health(client, true).await? == body.as_bytes(), "{body} is not offered");
+        Ok(())
+    })
+    .await?;
+    report_health(client, true).await.map(drop)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn crash_loop_across_a_restart_restores_the_revision_that_worked() -> Result<()> {
+    let mut server = SingleProcess::start(BINARY).await?;
+    let client = server.client();
+    put_policy(&client, POLICY, &json!({"config": {"body": "working"}})).await?;
+    run_offer(&client, "working").await?;
+    put_policy(&client, POLICY, &json!({"config": {"body": "crashing"}})).await?;
+    run_offer(&client, "crashing").await?;
+    for is_healthy in [false, true, false, true] {
+        report_health(&client, is_healthy).await?;
+    }
+
+    server.kill().await?;
+    server.restart().await?;
+    let client = server.client();
+    eventually(TIMEOUT, || report_health(&client, false)).await?;
+    report_health(&client, true).await?;
+
+    assert_eq!(wait_for_policy(&client, "/state", json!("halted")).await?["previous_revision"], 1);
+    run_offer(&client, "working").await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn silence_after_a_restart_halts_the_rollout_without_a_request() -> Result<()> {
+    let mut server = SingleProcess::start(BINARY).await?;
+    let client = server.client();
+    let policy = json!({"config": {"body": "fatal"}, "rollout": {"silence_timeout": "3s"}});
+    put_policy(&client, POLICY, &policy).await?;
+    eventually(TIMEOUT, || async {
+        ensure!(report_health(&client, true).await? == b"fatal", "the revision is not offered");
+        Ok(())
+    })
+    .await?;
+
+    server.kill().await?;
+    server.restart().await?;
+    let client = server.client();
+    eventually(TIMEOUT, || async {
+        ensure!(client.metric_value("tricord_proxy_agent_rollout_halts_total").await? > 0.0, "not halted");
+        Ok(())
+    })
+    .await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,4 +1,5 @@
-//! Sends every instrument type and a trace with the OpenTelemetry Python SDK, over gRPC and HTTP.
+//! Sends every instrument type and a trace with the OpenTelemetry Python SDK, over gRPC and HTTP, and pushes groups with
+//! prometheus_client.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -96,5 +97,10 @@ async fn ingests_all_sdk_instruments_and_a_trace() -> Result<()> {
         check_metrics(&tricord.client(), &service).await.with_context(|| protocol)?;
         check_trace(&tricord.client(), &sent, &service).await.with_context(|| protocol)?;
     }
+
+    tokio::task::block_in_place(|| run_script("pushgateway.py", &[tricord.http()]))?;
+    let pushed = tricord.client().value(r#"sum({__name__=~".+_sum", dir="/var/my files"})"#, None).await?;
+    ensure!(pushed == 6.0, "the pushed histograms have the sum {pushed}");
+
     tricord.client().ensure_no_slow_paths().await
 }

@@ -194,6 +194,14 @@ async fn scheduled_backups_continue_after_errors() -> Result<()> {
     })
     .await?;
     client.get("/health/live", &[]).await?.success()?;
+    let own = single.client().with_tenant("tricord");
+    eventually(TIMEOUT, async || {
+        let query =
+            "tricord_backup_last_success_timestamp_seconds > 0 and tricord_backup_interval_seconds == 1";
+        ensure!(own.query(query, None).await?.len() == 1);
+        Ok(())
+    })
+    .await?;
     let complete_count =
         list_backups(&location).await?.into_iter().filter(|backup| backup["state"] == "whole").count();
     ensure!((1..=3).contains(&complete_count), "expected 1 to 3 complete backups, found {complete_count}");

@@ -225,6 +225,24 @@ async fn read_reduced_data(client: &TestClient, time_ms: i64, traces: u64) -> Re
     Ok(results)
 }
 
+/// Checks that responses state the resolution, and warn if they need the dropped samples.
+async fn check_lost_sums(client: &TestClient, time_ms: i64) -> Result<()> {
+    let shop = client.clone().with_tenant("shop");
+    for (query, is_approximate) in [
+        ("avg_over_time(temperature[1h])", true),
+        ("rate(temperature[1h])", true),
+        ("count_over_time(requests_total[1h])", true),
+        ("max_over_time(temperature[1h])", false),
+        ("rate(requests_total[1h])", false),
+    ] {
+        let response = downsampling::query(&shop, query, time_ms).await?;
+        ensure!(response["infos"].to_string().contains("resolution of 5m"), "{query}: {response}");
+        let warns = response["warnings"].to_string().contains("is approximate");
+        ensure!(warns == is_approximate, "{query}: {response}");
+    }
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn downsampled_metrics_and_sampled_traces_need_consent() -> Result<()> {
     const TRACES: u64 = 40;
@@ -275,5 +293,21 @@ async fn downsampled_metrics_and_sampled_traces_need_consent() -> Result<()> {
     ensure!(output.status.success(), "{}", output_text(&output));
     let found = read_reduced_data(&target.client(), start_ms + 2 * HOUR_MS, TRACES).await?;
     ensure!(found == expected, "before: {expected:?}\nafter: {found:?}");
+    check_lost_sums(&target.client(), start_ms + 2 * HOUR_MS).await?;
+
+    // The warnings need no rule, and survive another restore and a compaction.
+    let location = dir.path().join("second-backup");
+    backup(target.rpc(), &location, &[]).await?;
+    std::fs::write(&config, "retention: 30d\n")?;
+    let target = start_single(&flags, &["--shards=2"]).await?;
+    let output =
+        run(cluster_command("restore", target.rpc(), "--from", &location, &["--allow-approximate"])).await?;
+    ensure!(output.status.success(), "{}", output_text(&output));
+
+    let client = target.client();
+    check_lost_sums(&client, start_ms + 2 * HOUR_MS).await?;
+    client.flush().await?;
+    client.post("/api/v1/admin/merge", &[], "").await?.success()?;
+    check_lost_sums(&client, start_ms + 2 * HOUR_MS).await?;
     Ok(())
 }

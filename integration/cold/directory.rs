@@ -7,7 +7,10 @@ use tricord_testkit::{SingleProcess, eventually};
 use super::batch::{STEPS, TestBatch};
 use super::bucket::{ColdFiles, is_archive_file, is_file_of_day};
 use super::comparison::ServerComparison;
-use super::{BINARY, CLEAN_PATH, SHORT_DELETE_DELAY_FLAG, TIMEOUT, move_to_cold, post_admin, shared_flags};
+use super::{
+    BINARY, CLEAN_PATH, SHORT_DELETE_DELAY_FLAG, SPAN_METRICS_FLAGS, TIMEOUT, move_to_cold, post_admin,
+    shared_flags,
+};
 use crate::faults::run_tricord;
 use crate::storage::released::{parse_stored_results, released_archives, start_from_archive};
 
@@ -63,6 +66,32 @@ async fn cold_data_survives_restarts_until_it_expires() -> Result<()> {
     })
     .await?;
     servers.check(&batches[1..]).await.context("after a day has expired")
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn span_metrics_warn_about_spans_for_a_cold_day() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let builder =
+        SingleProcess::builder(BINARY).flags(shared_flags(dir.path())?).flags([cold_storage_flag(&dir)]);
+    let mut single = builder.flags(["--shards=2"]).start().await?;
+    let batch = TestBatch::days_ago(10);
+    batch.write(&single.client()).await?;
+    move_to_cold(&single.client(), &[single.client()], 2).await?;
+    single.kill().await?;
+    single.restart_with(&SPAN_METRICS_FLAGS).await?;
+
+    let client = single.client();
+    for (batch, has_warning) in [(TestBatch::recent(1), false), (batch, true)] {
+        batch.write(&client).await?;
+        eventually(TIMEOUT, || async {
+            let query = [("query", "traces_spanmetrics_calls_total")];
+            let text = client.get("/api/v1/query", &query).await?.success()?.text();
+            ensure!(text.contains("checkout") && text.contains("cold storage") == has_warning, "{text}");
+            Ok(())
+        })
+        .await?;
+    }
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,6 +1,6 @@
 //! `tricord tenant delete`: the grace period, and the removal of a tenant's bytes from all disks and the bucket.
 
-mod markers;
+pub(crate) mod markers;
 
 use std::path::{Path, PathBuf};
 

@@ -14,7 +14,7 @@ use tricord_testkit::{
 use super::inspection::write_minutes;
 use super::library_app::{LibraryApp, LibraryFault, SERVER, TraceBuilder, WINDOW_S, span};
 use crate::BINARY;
-use crate::backup::{backup, restore};
+use crate::backup::{backup, backup_dirs, restore};
 use crate::faults::oracle::now_ms;
 use crate::faults::run_tricord;
 use crate::mcp::McpClient;
@@ -182,12 +182,35 @@ async fn notes_and_marks_survive_a_kill_and_a_restore() -> Result<()> {
     }
     ensure!(replay(&client, &app).await?.is_empty(), "an expected problem has opened an incident");
 
+    // Another tenant deletes its incident and a snapshot after the first backup.
+    let shop = server.client().with_tenant("shop");
+    app.write(&shop).await?;
+    replay(&shop, &app).await?;
+    let shop_incident = only_incident(&shop).await?;
+    let shop_id = shop_incident["id"].as_str().context("no ID")?;
+    let (start, end) = (app.start_s.to_string(), (app.start_s + 10).to_string());
+    for name in ["kept", "unwanted"] {
+        let parameters = [("name", name), ("service", "web"), ("start", &start), ("end", &end)];
+        shop.post_form("/api/v1/snapshots", &parameters).await?.success()?;
+    }
+
     let location = server.dir().join("backup");
     backup(server.rpc(), &location, &[]).await?;
+    let first_backup = backup_dirs(&location)?.pop().context("no backup")?;
+    shop.request("DELETE", &format!("/api/v1/incidents/{shop_id}"), "").await?.success()?;
+    shop.request("DELETE", "/api/v1/snapshots/unwanted", "").await?.success()?;
+    backup(server.rpc(), &location, &[]).await?;
+
     let target = SingleProcess::builder(BINARY).start().await?;
-    restore(target.rpc(), &location).await?;
+    restore(target.rpc(), &first_backup).await?;
     let restored = target.client();
     assert_eq!(eventually(START_TIMEOUT, || only_incident(&restored)).await?, only_incident(&client).await?);
+
+    let restored_shop = target.client().with_tenant("shop");
+    for (path, status) in [("snapshots/kept", 200), ("snapshots/unwanted", 404)] {
+        assert_eq!(restored_shop.get(&format!("/api/v1/{path}"), &[]).await?.status, status, "{path}");
+    }
+    assert_eq!(restored_shop.get(&format!("/api/v1/incidents/{shop_id}"), &[]).await?.status, 404);
 
     let path = format!("/api/v1/incidents/{id}");
     for (method, status) in [("DELETE", 200), ("GET", 404), ("DELETE", 404)] {
@@ -298,7 +321,7 @@ pub(crate) async fn write_outage(client: &TestClient, outage_s: Range<i64>) -> R
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn an_incident_opens_and_keeps_a_snapshot_without_rules_and_notifies_only_on_request() -> Result<()> {
+async fn an_incident_opens_notifies_and_keeps_a_snapshot_without_rules() -> Result<()> {
     let mut alertmanager = MockAlertmanager::start().await?;
     let flags = [
         "--rules-inspection-interval=1s".to_owned(),
@@ -310,10 +333,6 @@ async fn an_incident_opens_and_keeps_a_snapshot_without_rules_and_notifies_only_
 
     let incident = eventually(START_TIMEOUT, || only_incident(&client)).await?;
     ensure!(incident["cause"]["kind"] == "unavailable" && incident["severity"] == "critical", "{incident}");
-    ensure!(alertmanager.next_alert(Duration::from_secs(3)).await.is_err(), "notifications are opt-in");
-
-    server.terminate().await?;
-    server.restart_with(&["--rules-incident-notifications=critical"]).await?;
     let alert = alertmanager.next_alert(START_TIMEOUT).await?;
     ensure!(
         alert["labels"]["incident_id"] == incident["id"] && alert["labels"]["service"] == "bank",
@@ -483,12 +502,38 @@ async fn a_bad_state_does_not_become_usual_while_its_incident_is_open() -> Resul
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backfill_has_ten_inspections_to_reach_the_present() -> Result<()> {
-    let server = SingleProcess::builder(BINARY).flags(["--rules-inspection-interval=1s"]).start().await?;
+    let flags = ["--rules-inspection-interval=1s", "--proxy-enable-admin-api=true"];
+    let server = SingleProcess::builder(BINARY).flags(flags).start().await?;
     let client = server.client();
     let time_s = now_ms() / 1000;
     write_minutes(&client, time_s, -60..-10, &|_| vec!["up{job=\"cart\"} 1".to_owned()]).await?;
 
+    // The repeated samples of a heartbeat do not make an old outage look like an import.
+    let with_jobs = server.client().with_tenant("jobs");
+    let run_s = time_s - 80 * 60;
+    let gauge = |name: &str, value: i64| format!("heartbeat_{name}{{heartbeat=\"backup\"}} {value}");
+    let series = |minute: i64| {
+        let mut lines = vec![
+            gauge("period_seconds", 86_400),
+            gauge("grace_seconds", 60),
+            gauge("created_timestamp_seconds", time_s - 90 * 60),
+        ];
+        if minute == -80 {
+            lines.extend([gauge("last_timestamp_seconds", run_s), gauge("exit_code", 0)]);
+        }
+        lines.extend((minute < -45).then(|| "up{job=\"cart\"} 1".to_owned()));
+        lines
+    };
+    write_minutes(&with_jobs, time_s, -90..=0, &series).await?;
+
     eventually(START_TIMEOUT, || only_incident(&client)).await?;
     ensure!(now_ms() / 1000 - time_s >= 10, "the incident opened during the backfill");
+    eventually(START_TIMEOUT, || only_incident(&with_jobs)).await?;
+
+    // The inspections have kept the last run, so it outlasts its samples.
+    let runs = [("match[]", "heartbeat_last_timestamp_seconds")];
+    with_jobs.post_form("/api/v1/admin/tsdb/delete_series", &runs).await?.success()?;
+    let listed = with_jobs.get_json("/api/v1/heartbeats", &[]).await?;
+    ensure!(listed["data"]["heartbeats"][0]["last"] == run_s as f64, "{listed}");
     Ok(())
 }

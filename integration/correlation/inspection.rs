@@ -2,13 +2,15 @@
 
 mod rare_samples;
 mod removals;
+mod silence;
 
 use std::fmt::Write;
 
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
 use tricord_testkit::{
-    START_TIMEOUT, SingleProcess, TestClient, TestStream, eventually, items, log_push_body,
+    START_TIMEOUT, SingleProcess, SpanKind, TestClient, TestSpan, TestStream, eventually, items,
+    log_push_body,
 };
 
 use crate::BINARY;
@@ -65,7 +67,7 @@ async fn inspect(client: &TestClient, time_s: i64, series: SeriesAt<'_>) -> Resu
     Ok(items(&report["findings"]).to_vec())
 }
 
-fn describe(finding: &Value) -> String {
+pub(super) fn describe(finding: &Value) -> String {
     let fields = [&finding["severity"], &finding["kind"], &finding["entity"]["name"]];
     fields.map(|field| field.as_str().unwrap_or_default()).join(" ")
 }
@@ -104,6 +106,32 @@ async fn a_filling_disk_and_an_expiring_certificate_have_predicted_times() -> Re
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn hosts_that_were_always_saturated_have_findings() -> Result<()> {
+    let server = SingleProcess::start(BINARY).await?;
+    let time_s = now_ms() / 1000 - 3600;
+
+    let series = |minute: i64| {
+        let waiting_s = (HISTORY_MINUTES + minute) * 54;
+        let others = vec![
+            r#"node_cpu_seconds_total{job="node",instance="busy:9100",cpu="0",mode="idle"} 1"#.to_owned(),
+            format!(
+                r#"node_pressure_cpu_waiting_seconds_total{{job="node",instance="busy:9100"}} {waiting_s}"#
+            ),
+            r#"node_filesystem_readonly{job="node",instance="image:9100",mountpoint="/",fstype="ext4"} 1"#
+                .to_owned(),
+        ];
+        [disk("full", 1.0), disk("image", 1.0), others].concat()
+    };
+    let findings = inspect(&server.client(), time_s, &series).await?;
+
+    let mut described: Vec<String> = findings.iter().map(describe).collect();
+    described.sort();
+    let expected = ["critical saturation full", "warning saturation busy", "warning saturation image"];
+    ensure!(described == expected, "{findings:?}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_short_lived_certificate_is_a_problem_only_if_its_renewal_is_late() -> Result<()> {
     let server = SingleProcess::start(BINARY).await?;
     let client = server.client();
@@ -118,6 +146,47 @@ async fn a_short_lived_certificate_is_a_problem_only_if_its_renewal_is_late() ->
 
     check_problems(&client, time_s - 6 * 3600, &[]).await?;
     check_problems(&client, time_s, &["critical forecast probe"]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failing_probe_is_critical_unless_the_same_probe_succeeds_elsewhere() -> Result<()> {
+    let server = SingleProcess::start(BINARY).await?;
+    let client = server.client();
+    let time_s = now_ms() / 1000 - 3600;
+
+    let series = |minute: i64| {
+        let is_early = minute < -10;
+        let probes = [
+            (r#"job="web",instance="https://shop.example.com/pay""#, is_early),
+            (r#"job="web",instance="https://shop.example.com/""#, true),
+            (r#"job="tls",instance="tls://shop.example.com:443""#, true),
+            (r#"job="tcp",instance="tcp://db.example.com:5432""#, false),
+            (r#"job="regions",instance="east:9115",target="https://cdn.example.com/""#, is_early),
+            (r#"job="regions",instance="west:9115",target="https://cdn.example.com/""#, true),
+        ];
+        let results = probes.map(|(labels, is_up)| format!("probe_success{{{labels}}} {}", u8::from(is_up)));
+        let expired = format!("probe_ssl_earliest_cert_expiry{{{}}} {}", probes[2].0, time_s - 86_400);
+        Vec::from_iter(results.into_iter().chain([expired]))
+    };
+    write_minutes(&client, time_s, -30..=0, &series).await?;
+
+    let findings = find_problems(&client, time_s).await?;
+    let summaries = Vec::from_iter(findings.iter().map(|finding| finding["summary"].to_string())).concat();
+    for address in ["https://shop.example.com/pay", "tcp://db.example.com:5432", "https://cdn.example.com/"] {
+        ensure!(summaries.contains(&format!("{address} is down")), "{summaries}");
+        ensure!(summaries.contains(&format!("check that {address} is running")), "{summaries}");
+    }
+
+    let mut problems = Vec::from_iter(findings.iter().map(describe));
+    problems.sort();
+    let expected = [
+        "critical saturation tls",
+        "critical unavailable db.example.com",
+        "critical unavailable shop.example.com",
+        "warning unavailable cdn.example.com",
+    ];
+    ensure!(problems == expected, "{problems:?}");
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -164,7 +233,7 @@ async fn a_dead_service_differs_from_an_outage_of_ingestion() -> Result<()> {
 
     let cases: [(&str, &[&str], &[&str]); 3] = [
         ("healthy", &[], &[]),
-        ("dead", &["mail"], &["warning silence mail"]),
+        ("dead", &["mail"], &["critical silence mail"]),
         ("outage", &services, &["critical ingestion_outage all signals"]),
     ];
     for (tenant, stopped, expected) in cases {
@@ -181,6 +250,44 @@ async fn a_dead_service_differs_from_an_outage_of_ingestion() -> Result<()> {
     let empty = server.client().api("/api/v1/inspect", &[]).await?;
     ensure!(items(&empty["checked"]).is_empty(), "an empty tenant must not seem healthy: {empty}");
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn staggered_instances_with_a_long_interval_are_silent_only_after_it() -> Result<()> {
+    let server = SingleProcess::start(BINARY).await?;
+    let client = server.client();
+    let boundary_s = (now_ms() / 1000 - 7200) / 600 * 600;
+
+    // Every 10 minutes, `mail` sends from one instance just before the catalog's boundary, and from one at it.
+    let series = |minute: i64| {
+        let mut lines = vec![r#"queue_length{job="web",instance="web:80"} 1"#.to_owned()];
+        if minute <= 0 && (minute + 1).rem_euclid(10) < 2 {
+            lines.push(format!(r#"queue_length{{job="mail",instance="mail-{}:80"}} 1"#, minute & 1));
+        }
+        lines
+    };
+    write_minutes(&client, boundary_s, -HISTORY_MINUTES..=12, &series).await?;
+
+    check_problems(&client, boundary_s + 8 * 60, &[]).await?;
+    check_problems(&client, boundary_s + 12 * 60, &["critical silence mail"]).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_single_burst_of_requests_is_no_usual_traffic() -> Result<()> {
+    let server = SingleProcess::start(BINARY).await?;
+    let client = server.client();
+    let burst_s = now_ms() / 1000 - 1800;
+
+    for (service, first_trace, times_s) in
+        [("once", 1, vec![burst_s; 50]), ("web", 100, Vec::from_iter(burst_s - 200..burst_s + 900))]
+    {
+        let spans = times_s.iter().zip(first_trace..).map(|(time_s, trace): (_, u64)| {
+            let start_ns = time_s * 1_000_000_000;
+            TestSpan::new(trace, 1_u64, "work", start_ns, start_ns + 1_000_000).with_kind(SpanKind::Server)
+        });
+        client.export_spans(&[("service.name", service)], &Vec::from_iter(spans)).await?;
+    }
+    check_problems(&client, burst_s + 420, &[]).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

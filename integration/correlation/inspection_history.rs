@@ -5,7 +5,7 @@ use std::cell::Cell;
 use anyhow::Result;
 use tricord_testkit::{START_TIMEOUT, SingleProcess, TestClient, eventually};
 
-use super::inspection::{check_problems, find_problems, write_minutes};
+use super::inspection::{check_problems, describe, find_problems, write_minutes};
 use crate::BINARY;
 use crate::faults::oracle::now_ms;
 
@@ -105,6 +105,9 @@ async fn slow_changes_are_problems_and_habits_are_not() -> Result<()> {
         })
         .await?;
     services
+        .write("quiet", week(), |minute| MinuteLoad { requests: 12.0 - 7.0 * ramp(minute), ..HEALTHY })
+        .await?;
+    services
         .write("rare", week(), |minute| MinuteLoad {
             requests: 1.0,
             seconds: if minute > -3 { 9.0 } else { 2.0 },
@@ -118,6 +121,42 @@ async fn slow_changes_are_problems_and_habits_are_not() -> Result<()> {
         &["critical harm failing", "warning harm slow", "warning harm deserted"],
     )
     .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn peaks_of_several_earlier_days_excuse_only_moderate_harm() -> Result<()> {
+    let server = start().await?;
+    let client = server.client();
+    let services = RequestWriter::new(&client);
+
+    let failing = |failed_share| MinuteLoad { failed_share, ..HEALTHY };
+    let slow = |seconds| MinuteLoad { seconds, ..HEALTHY };
+    let cases = [
+        ("broken", 2, failing(0.08), failing(0.15)),
+        ("flaky", 2, failing(0.03), failing(0.03)),
+        ("glitchy", 2, failing(0.008), failing(0.008)),
+        ("relapsed", 1, failing(0.03), failing(0.03)),
+        ("sluggish", 2, slow(0.4), slow(0.4)),
+    ];
+    for (name, days, earlier, current) in cases {
+        let is_peak = |minute: i64| (1..=days).any(|day| (300..330).contains(&(minute + 2 * day * DAY)));
+        let load = |minute: i64| match minute {
+            -7.. => current,
+            _ if is_peak(minute) => earlier,
+            _ => HEALTHY,
+        };
+        services.write(name, -6 * DAY..=0, load).await?;
+    }
+
+    let findings = find_problems(&client, services.noon_s).await?;
+    let mut described = Vec::from_iter(findings.iter().map(describe));
+    described.sort();
+    assert_eq!(
+        described,
+        ["critical harm broken", "critical harm relapsed", "warning harm flaky", "warning harm sluggish"],
+        "{findings:?}"
+    );
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -109,8 +109,12 @@ async fn lost_successes_are_followed_to_their_cause() -> Result<()> {
                 "{report}"
             );
         } else {
-            check_cause(&client, &app, json!({ "service": service, "confidence": confidence }), phrases)
-                .await?;
+            let expected = json!({ "service": service, "confidence": confidence });
+            let cause = check_cause(&client, &app, expected, phrases).await?;
+
+            let affected = &cause["affected"][0];
+            let is_missing = affected["missing_share"].as_f64().is_some_and(|share| share > 0.5);
+            ensure!(is_missing == (fault == ProxyFault::LostTraffic), "{fault:?}: {affected}");
         }
     }
     Ok(())

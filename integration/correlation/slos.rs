@@ -4,10 +4,13 @@ use anyhow::{Result, ensure};
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 use serde_json::{Value, json};
-use tricord_testkit::{SingleProcess, TestClient, items};
+use tricord_testkit::{START_TIMEOUT, SingleProcess, TestClient, items};
 
+use super::inspection::write_minutes;
 use super::library_app::{CLIENT, LibraryApp, LibraryFault, SERVER, TraceBuilder, WINDOW_S, span};
 use crate::BINARY;
+use crate::faults::oracle::now_ms;
+use crate::rules::mock_alertmanager::MockAlertmanager;
 
 /// Stores an SLO, and returns its status.
 pub(super) async fn put(client: &TestClient, name: &str, definition: &str) -> Result<Value> {
@@ -201,6 +204,20 @@ async fn empty_impossible_and_partial_results_have_warnings() -> Result<()> {
         let response = client.request("PUT", "/api/v1/slos/a", definition).await?.success()?.json()?;
         ensure!(response["warnings"].to_string().contains(warning), "{response}");
     }
+
+    // Without `up`, a pause in regular samples may be an outage. Rare samples show nothing.
+    for (tenant, interval, is_unknown) in [("regular", 1, true), ("rare", 20, false)] {
+        let client = server.client().with_tenant(tenant);
+        let minutes = (-180..=0).step_by(interval).filter(|minute| !(-40..-10).contains(minute));
+        let series = |minute: i64| vec![format!("calls_total {}", 200 + minute), "failed_total 0".to_owned()];
+        write_minutes(&client, now_ms() / 1000, minutes, &series).await?;
+
+        let definition = "objective: 99.9\nperiod: 1d\nbad_query: increase(failed_total[$window])\n\
+                          total_query: increase(calls_total[$window])";
+        let status = put(&client, "calls", definition).await?;
+        ensure!(status["total"].as_f64() > Some(0.0), "{tenant}: {status}");
+        ensure!(status["compliance"].is_null() == is_unknown, "{tenant}: {status}");
+    }
     Ok(())
 }
 
@@ -237,6 +254,24 @@ async fn an_outage_uses_the_budget_and_background_calls_are_not_requests() -> Re
         .success()?
         .json()?;
     ensure!(entry["warnings"].to_string().contains("no requests for 5 minutes"), "{entry}");
+
+    // This service has stopped 5 minutes earlier. Nothing shows why, until its scrapes fail.
+    let client = client.with_tenant("entry");
+    let is_up = |time_s: i64| time_s < app.start_s;
+    app.write_spans(
+        &client,
+        |time_s| if is_up(time_s) { call_loans(time_s, false, false) } else { Vec::new() },
+    )
+    .await?;
+    let status = put(&client, "web", "{objective: 99, service: web}").await?;
+    ensure!(status["total"] == 600.0 && status["compliance"].is_null(), "{status}");
+
+    let scrape = |time_s: i64| format!("up{{job=\"web\"}} {} {time_s}000\n", u8::from(is_up(time_s)));
+    client
+        .import(&String::from_iter((app.start_s - 600..app.start_s + WINDOW_S).step_by(15).map(scrape)))
+        .await?;
+    let status = put(&client, "web", "{objective: 99, service: web}").await?;
+    ensure!(status["compliance"].as_f64().is_some_and(|compliance| compliance < 99.0), "{status}");
     Ok(())
 }
 
@@ -253,6 +288,71 @@ async fn a_steady_loss_of_calls_burns_the_budget_in_the_long_windows() -> Result
 
     let report = client.api("/api/v1/inspect", &[("time", &end_s.to_string())]).await?;
     ensure!(report["findings"].to_string().contains("as it allows in the last 3d"), "{report}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_total_outage_is_critical_for_any_objective_and_sample_interval() -> Result<()> {
+    let server = SingleProcess::start(BINARY).await?;
+    let end_s = LibraryApp::new(LibraryFault::None).start_s;
+
+    for (objective, interval_s) in [(90, 300), (2, 300), (99, 2 * 3600), (99, 86_400)] {
+        let client = server.client().with_tenant(&format!("slo-{objective}-{interval_s}"));
+        let scrape = |step: i64| {
+            let time_s = end_s - 120 - (3 - step) * interval_s;
+            format!("jobs_total {0} {time_s}000\nfailed_jobs_total {0} {time_s}000\n", step * 100)
+        };
+        client.import(&String::from_iter((0..=3).map(scrape))).await?;
+        let definition = format!(
+            "objective: {objective}\nperiod: 90d\nbad_query: increase(failed_jobs_total[$window])\n\
+             total_query: increase(jobs_total[$window])\n"
+        );
+        put(&client, "jobs", &definition).await?;
+
+        let report = client.api("/api/v1/inspect", &[("time", &end_s.to_string())]).await?;
+        let burning = items(&report["findings"]).iter().find(|finding| finding["kind"] == "slo_burn");
+        ensure!(burning.is_some_and(|finding| finding["severity"] == "critical"), "{definition}{report}");
+    }
+
+    // A counter that resumes after more than the SLO's period is not new, so its old failures do not count again.
+    let client = server.client().with_tenant("slo-resumed");
+    for (time_s, total) in [(end_s - 88_200, 1_000), (end_s - 120, 1_100)] {
+        client
+            .import(&format!("jobs_total {total} {time_s}000\nfailed_jobs_total 900 {time_s}000\n"))
+            .await?;
+    }
+    let definition = "objective: 99\nperiod: 1d\nbad_query: increase(failed_jobs_total[$window])\n\
+                      total_query: increase(jobs_total[$window])\n";
+    put(&client, "jobs", definition).await?;
+
+    let report = client.api("/api/v1/inspect", &[("time", &end_s.to_string())]).await?;
+    ensure!(items(&report["findings"]).iter().all(|finding| finding["kind"] != "slo_burn"), "{report}");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_slow_burn_is_sent_as_a_warning_by_default() -> Result<()> {
+    let mut alertmanager = MockAlertmanager::start().await?;
+    let flags = [
+        "--rules-inspection-interval=1s".to_owned(),
+        format!("--alertmanager=http://{}", alertmanager.address),
+    ];
+    let server = SingleProcess::builder(BINARY).flags(flags).start().await?;
+    let client = server.client();
+
+    // The burn rate is 4.
+    let start_ms = now_ms() - 3_600_000;
+    let scrape = |step: i64| {
+        let time_ms = start_ms + step * 60_000;
+        format!("jobs_total {} {time_ms}\nfailed_jobs_total {} {time_ms}\n", step * 1000, step * 4)
+    };
+    client.import(&String::from_iter((0..=60).map(scrape))).await?;
+    let definition = "objective: 99.9\nbad_query: increase(failed_jobs_total[$window])\n\
+                      total_query: increase(jobs_total[$window])\n";
+    put(&client, "jobs", definition).await?;
+
+    let labels = alertmanager.next_alert(START_TIMEOUT).await?["labels"].take();
+    ensure!(labels["severity"] == "warning" && labels["slo_burn"] == "true", "{labels}");
     Ok(())
 }
 

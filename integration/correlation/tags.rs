@@ -225,6 +225,54 @@ impl Fixture {
     }
 }
 
+/// Checks the tags of a deployment, and of targets whose `target_info` has ended minutes, hours or days ago.
+async fn check_outage(fixture: &Fixture) -> Result<()> {
+    let start_ms = fixture.start_s as i64 * 1000;
+    for (instance, minutes) in [("a", 20i64), ("b", 180), ("c", 3000)] {
+        let target = [("job", "apps"), ("instance", instance)];
+        let query = format!(r#"up{{instance="{instance}", tag_team=~".+"}} == 0"#);
+        fixture.client.remote_write(&[RemoteSeries::new("up", &target).with_sample(start_ms, 0.0)]).await?;
+        ensure!(fixture.query(PROMQL, &query).await?.is_empty(), "{query}");
+
+        // The query above has cached the periods that this write changes.
+        let mut failing = RemoteSeries::new("up", &target);
+        for age in (10..=minutes).rev().step_by(10) {
+            failing = failing.with_sample(start_ms - age * 60_000, 0.0);
+        }
+        let info = RemoteSeries::new("target_info", &[target[0], target[1], ("service_name", "web")]);
+        fixture.client.remote_write(&[failing, info.with_sample(start_ms - minutes * 60_000, 1.0)]).await?;
+        let teams = fixture.query(PROMQL, &query).await?;
+        ensure!(teams.keys().eq(["shop"]), "{query}: {teams:?}");
+    }
+
+    let labels = [("job", "kube-state-metrics"), ("namespace", "live"), ("deployment", "web")];
+    let unavailable = RemoteSeries::new("kube_deployment_status_replicas_unavailable", &labels);
+    fixture.client.remote_write(&[unavailable.with_sample(start_ms, 1.0)]).await?;
+    let teams = fixture.query(PROMQL, r#"{deployment="web", tag_team="shop"}"#).await?;
+    ensure!(teams.keys().eq(["shop"]), "{teams:?}");
+    Ok(())
+}
+
+/// Checks the warning about a target that returns without `target_info` after days.
+async fn check_pause(fixture: &Fixture) -> Result<()> {
+    let start_ms = fixture.start_s as i64 * 1000;
+    let target = [("job", "apps"), ("instance", "paused"), ("service_name", "web")];
+    let info = RemoteSeries::new("target_info", &target).with_sample(start_ms - 4 * 86_400_000, 1.0);
+    let up = RemoteSeries::new("up", &target[..2]).with_sample(start_ms, 0.0);
+
+    // This target has tags without its earlier service.
+    let tagged = [("job", "web"), ("instance", "reused"), ("service_name", "cart")];
+    let tagged_info = RemoteSeries::new("target_info", &tagged).with_sample(start_ms - 4 * 86_400_000, 1.0);
+    let tagged_up = RemoteSeries::new("up", &tagged[..2]).with_sample(start_ms, 0.0);
+
+    for (series, has_warning) in [(info, false), (tagged_info, false), (tagged_up, false), (up, true)] {
+        fixture.client.remote_write(&[series]).await?;
+        let response = fixture.get(PROMQL, &[("query", "sum by (tag_team) (up)"), ("step", "60s")]).await?;
+        ensure!(response["warnings"].to_string().contains("pause of days") == has_warning, "{response}");
+    }
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn tags_equal_the_hand_written_join_on_one_process_and_a_cluster() -> Result<()> {
     let topology = ClusterTopology { metadata: 1, ..ClusterTopology::default() };
@@ -252,6 +300,9 @@ async fn stored_labels_and_other_tenants_are_unaffected() -> Result<()> {
     let upload = fixture.client.request("PUT", "/api/v1/tags/tiers", "service,tier\nCart,1\nweb,2\n").await?;
     let warnings = upload.success()?.json()?["warnings"].to_string();
     ensure!(warnings.contains("matches 1 of 2 keys") && warnings.contains("Cart"), "{warnings}");
+
+    check_outage(&fixture).await?;
+    check_pause(&fixture).await?;
 
     let other = Fixture { client: tricord.client().with_tenant("other"), start_s: fixture.start_s };
     let series = RemoteSeries::new("requests_total", &[("job", "cart"), ("instance", "cart-1")]);

@@ -89,6 +89,8 @@ async fn member_applies_its_own_limits_and_reads_only_its_own_data() -> Result<(
     let entry = EntryPoint::start(&[remote_member("middle", &[&middle.server])], &[]).await?;
 
     ensure!(query_lines(&entry.client(), "orders").await? == [r#"orders{__cluster__="middle"} 2"#]);
+    let nested = entry.client().get_json("/api/v1/query", &[("query", "orders")]).await?;
+    ensure!(nested["warnings"].to_string().contains("such as inner"), "{nested}");
     let limited = entry.client().get("/api/v1/query", &[("query", "items")]).await?;
     ensure!(limited.status == 422 && limited.text().contains("cluster middle: "), "{}", limited.text());
 

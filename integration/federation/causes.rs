@@ -55,6 +55,11 @@ async fn failures_that_cross_clusters_have_one_cause() -> Result<()> {
 
     let map = client.api("/api/v1/service_map", &time).await?;
     ensure!(pluck(&map["edges"], "/server/service") == json!(["payments"]), "{map}");
+    for (clusters, has_warning) in [("hq,eu", true), ("eu", false)] {
+        let query = [("query", "traces_service_graph_request_total"), ("clusters", clusters)];
+        let graph = client.get_json("/api/v1/query", &query).await?;
+        ensure!(graph.to_string().contains("no edges between clusters") == has_warning, "{graph}");
+    }
 
     let updated = client.post_form("/api/v1/incidents", &time).await?.success()?.json()?;
     let incidents = &updated["data"]["incidents"];

@@ -131,6 +131,15 @@ async fn federation_returns_the_same_bytes_as_one_server_with_the_label() -> Res
         response.headers
     );
 
+    // One span of the chain matches, but its summary covers all clusters.
+    let chain_start = (start_s - 900).to_string();
+    for query in ["{ duration = 262ms }", r#"{ resource.__cluster__ = "eu" }"#] {
+        let search = [("q", query), ("start", chain_start.as_str()), ("end", end.as_str())];
+        let expected = query_single_server(&single, "/tempo/api/search", &search).await?;
+        let actual = federated.get("/tempo/api/search", &search).await?.text();
+        ensure!(actual == expected && actual.contains(r#""spanCount":3"#), "{actual}\n{expected}");
+    }
+
     let explain = [("query", "sum(load)"), ("time", end.as_str())];
     let text = federated.get("/api/v1/explain", &explain).await?.success()?.text();
     ensure!(text.contains(r#""cluster":"eu""#) && text.contains("cluster us, node"), "{text}");

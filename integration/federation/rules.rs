@@ -14,10 +14,24 @@ groups:
       - {record: "cluster:orders:sum", expr: "sum by (__cluster__) (orders)"}
       - {record: "orders:sum", expr: "sum(orders)"}
       - {alert: ManyOrders, expr: "cluster:orders:sum > 1", for: 1h}
+      - {alert: Unhealthy, expr: "unhealthy > 0"}
+      - {alert: Idle, expr: "count(orders) < 2 and on () unhealthy"}
   - name: local
     interval: 1s
     rules:
       - {record: "local:time", expr: 'time() * sum(orders{__cluster__="hq"})'}
+  - name: traces
+    interval: 1s
+    rules:
+      - {alert: NestedFailure, expr: "{} >> { status = error } | count_over_time() > 0"}
+  - name: tags
+    interval: 1s
+    rules:
+      - {alert: TeamTotal, expr: 'count(up{tag_team=~".+"}) < 2'}
+      - {alert: TeamDown, expr: 'up{tag_team=~".+"} == 0'}
+      - {alert: TeamSmall, expr: 'count by (__cluster__) (up{tag_team=~".+"}) < 1'}
+      - {record: "team:up:sum", expr: 'sum by (tag_team) (up)'}
+      - {record: "team:time", expr: 'time() + 0 * absent(up{tag_team="none", __cluster__="hq"})'}
 "#;
 
 /// Waits for the pending alert of the remote member, and returns the time at which it became active.
@@ -35,6 +49,39 @@ async fn wait_for_result(client: &TestClient, query: &str, expected: &[&str]) ->
     eventually(TIMEOUT, || async {
         let lines = query_lines(client, query).await?;
         ensure!(lines == expected, "{query}: {lines:?}");
+        Ok(())
+    })
+    .await
+}
+
+/// Checks that a member that a query with tags can never read is no outage.
+async fn check_rules_with_tags(client: &TestClient) -> Result<()> {
+    client.request("PUT", "/api/v1/tags/owners", "service,team\ncart,shop\n").await?.success()?;
+    client.import("up{job=\"cart\",instance=\"a\"} 1\n").await?;
+
+    eventually(TIMEOUT, || async {
+        let response = client.get_json("/api/v1/rules", &[]).await?;
+        let groups = response["data"]["groups"].as_array().context("not a list")?;
+        let group = groups.iter().find(|group| group["name"] == "tags").context("no group")?;
+        let rules = &group["rules"];
+
+        for rule in [&rules[0], &rules[3]] {
+            let error = rule["lastError"].as_str().unwrap_or_default();
+            ensure!(rule["health"] == "err" && error.contains("__cluster__ matcher"), "{rule}");
+        }
+        for rule in [&rules[1], &rules[2]] {
+            let has_warning = rule["warnings"].to_string().contains("cluster eu was not queried");
+            ensure!(rule["health"] == "ok" && has_warning, "{rule}");
+        }
+        ensure!(rules[4]["health"] == "ok", "{group}");
+        Ok(())
+    })
+    .await?;
+
+    // The group does not wait.
+    let checked_s = tricord_runtime::now_ms() as f64 / 1000.0;
+    eventually(TIMEOUT, || async {
+        ensure!(client.value(r#"max(team:time{__cluster__="hq"})"#, None).await? > checked_s);
         Ok(())
     })
     .await
@@ -64,6 +111,15 @@ async fn rules_keep_the_cluster_label_and_never_use_partial_data() -> Result<()>
     let series = selected["result"].as_array().context("not a list")?;
     ensure!(series.len() == 1 && series[0]["metric"]["__cluster__"] == "eu", "{selected}");
 
+    eventually(TIMEOUT, || async {
+        let rules = client.get("/api/v1/rules", &[]).await?.success()?.text();
+        ensure!(rules.contains("traces that cross clusters"), "{rules}");
+        Ok(())
+    })
+    .await?;
+
+    check_rules_with_tags(&client).await?;
+
     let active_at = wait_for_alert(&client).await?;
     // Wait for a later evaluation, so that a lost state would show as a later activation time.
     let evaluations = r#"count_over_time(ALERTS{__cluster__="eu"}[1m]) > bool 1"#;
@@ -87,5 +143,16 @@ async fn rules_keep_the_cluster_label_and_never_use_partial_data() -> Result<()>
     .await?;
     let total = client.value(r#"orders:sum{__cluster__="hq"}"#, None).await?;
     ensure!(total == 3.0, "a rule recorded the partial sum {total}");
-    Ok(())
+
+    // The group waits, but alerts on local data. The member's alert stays, and the partial count proves nothing.
+    client.import("unhealthy 1\n").await?;
+    eventually(TIMEOUT, || async {
+        let alerts = client.get("/api/v1/alerts", &[]).await?.success()?.text();
+        ensure!(
+            alerts.contains("Unhealthy") && alerts.contains("ManyOrders") && !alerts.contains("Idle"),
+            "{alerts}"
+        );
+        Ok(())
+    })
+    .await
 }

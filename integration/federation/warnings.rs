@@ -150,6 +150,19 @@ async fn check_sql(client: &TestClient) -> Result<()> {
     Ok(())
 }
 
+/// Checks that the requests that apply only to the local cluster report it.
+async fn check_deletes(client: &TestClient) -> Result<()> {
+    for (path, parameter) in [
+        ("/api/v1/admin/traces/erase", ("attribute", "user.id=u17")),
+        ("/api/v1/admin/tsdb/delete_series", ("match[]", "refunds")),
+    ] {
+        let response = client.post_form(path, &[parameter]).await?.success()?;
+        let text = format!("{:?} {}", response.headers, response.text());
+        ensure!(text.contains(LOCAL_ONLY_WARNING), "{path}: {text}");
+    }
+    Ok(())
+}
+
 async fn write_span(client: &TestClient) -> Result<()> {
     let start_ns = (now_ms() - 1_000) * 1_000_000;
     let span = TestSpan::new(TRACE_ID, 1, "pay", start_ns, start_ns + 1_000);
@@ -163,7 +176,11 @@ async fn every_api_reports_the_members_that_it_omits() -> Result<()> {
     std::fs::write(&rules, RULES)?;
 
     let [port] = free_ports::<1>()?;
-    let flags = [format!("--postgres-listen=127.0.0.1:{port}"), format!("--rule-files={}", rules.display())];
+    let flags = [
+        format!("--postgres-listen=127.0.0.1:{port}"),
+        format!("--rule-files={}", rules.display()),
+        "--proxy-enable-admin-api".to_owned(),
+    ];
     let entry = EntryPoint::start(&[remote_member("us", &[&us])], &flags).await?;
     let client = entry.client();
     write_span(&client).await?;
@@ -178,6 +195,8 @@ async fn every_api_reports_the_members_that_it_omits() -> Result<()> {
     let messages = [b"Q".as_slice(), &length, query, b"X\0\0\0\x04"].concat();
     let response = exchange(&port.to_string(), &messages).await?;
     ensure!(response.contains(MISSING_WARNING), "{response:?}");
+
+    check_deletes(&client).await?;
 
     eventually(TIMEOUT, || async {
         let rules = client.get("/api/v1/rules", &[]).await?.text();

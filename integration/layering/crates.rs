@@ -160,7 +160,7 @@ const ROLE_SUBCRATES: &[(&str, &str, &[&str])] = &[
         &["model", "series", "promql", "logql", "traceql", "fragment", "runtime", "remote-read", "yaml"],
     ),
     ("mcp", "proxy", &["api", "model", "runtime", "traceql"]),
-    ("postgres", "proxy", &["model", "runtime", "auth", "sql", "proxy-engine", "proxy-sql"]),
+    ("postgres", "proxy", &["model", "runtime", "auth", "sql", "proxy-engine", "proxy-sql", "agent-control"]),
     ("ui", "proxy", &[]),
     ("ingest-types", "ingester", &["model", "wire"]),
     (
@@ -229,6 +229,7 @@ const ROOT_SUBCRATES: &[(&str, &[&str])] = &[
             "notifications",
             "promql",
             "promqltest",
+            "relabel",
             "remote-write",
             "rules",
             "runtime",

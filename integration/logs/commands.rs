@@ -109,7 +109,7 @@ async fn follow_resumes_after_server_restart() -> Result<()> {
     push(&client, "shop", 0, &["twice", "twice"]).await?;
     push(&client, "cart", 0, &["of another"]).await?;
     wait_for_line("twice").await?;
-    push(&client, "shop", 6, &["late"]).await?;
+    push(&client, "shop", 600, &["late"]).await?;
     wait_for_line("late").await?;
     single.kill().await?;
     let check_retrying = async || {

@@ -122,6 +122,44 @@ async fn rules_apply_to_all_protocols_and_reload() -> Result<()> {
     Ok(())
 }
 
+/// Sends records with one timestamp that differ only in what the rules remove.
+async fn send_records_that_rules_make_equal(client: &TestClient, time_ns: &str) -> Result<()> {
+    for (pod, guesses) in [("a", ["1", "2"]), ("a", ["3", "4"]), ("b", ["1", "2"])] {
+        let lines = guesses.map(|guess| (time_ns, format!("password={guess}")));
+        let push = log_push_body(&[TestStream::new(&[("service", "loki"), ("pod", pod)]).with_lines(lines)]);
+        client.post("/loki/api/v1/push", &[JSON], push).await?.success()?;
+    }
+    for line in ["password=1", "password=2"] {
+        let logs = resource_logs(&[("service.name", "otlp")], &[log_record(time_ns, line, &[])]);
+        client.export_logs(&[logs]).await?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn records_that_rules_make_equal_stay_distinct_and_are_retried_safely() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let file = dir.path().join("rules.yaml");
+    let rules = r"rules:
+  - { name: passwords, action: { mask: { find: 'password=(\S+)' } } }
+  - { name: pods, action: { drop_labels: [pod] } }";
+    fs::write(&file, rules)?;
+    let flags = [format!("--log-rules={}", file.display())];
+    let mut tricord = SingleProcess::builder(BINARY).flags(flags).start().await?;
+    let time_ns = now_ns().to_string();
+    send_records_that_rules_make_equal(&tricord.client(), &time_ns).await?;
+
+    // Like any other ingester, the new process must get the key from the configuration store.
+    tricord.terminate().await?;
+    tricord.restart().await?;
+    let client = tricord.client();
+    send_records_that_rules_make_equal(&client, &time_ns).await?;
+
+    check_lines(&client, "{service=\"loki\"}", &["password="; 6]).await?;
+    check_lines(&client, "{service_name=\"otlp\"}", &["password="; 2]).await?;
+    Ok(())
+}
+
 fn run_with_stdin(args: &[&str], stdin: &Path) -> Result<Output> {
     let stdin = Stdio::from(fs::File::open(stdin)?);
     Ok(Command::new(BINARY).args(args).stdin(stdin).output()?)

@@ -1,23 +1,29 @@
-//! Live tail over HTTP: late lines in a busy stream, resuming after a restart, and in-band status reports.
+//! Live tail over HTTP: late lines, resuming after a restart or a failover, and in-band status reports.
 
 use std::collections::HashSet;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
-use tricord_testkit::{SingleProcess, TestClient, TestStream, http_client_builder, now_ns};
+use tricord_testkit::{
+    ClusterTopology, LocalCluster, SingleProcess, TestClient, TestStream, eventually, http_client_builder,
+    now_ns,
+};
 
 use crate::BINARY;
 
 const TAIL_PATH: &str = "/api/v1/logs/tail";
 const QUERY: (&str, &str) = ("query", "{service_name=\"shop\"}");
 const SECOND_NS: i64 = 1_000_000_000;
+const HOUR_NS: i64 = 3600 * SECOND_NS;
+const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Pushes the lines `NAME 0`, `NAME 1` and so on. Every ten lines share a timestamp.
 async fn push(client: &TestClient, name: &str, first_ns: i64, count: i64) -> Result<()> {
     let lines = (0..count).map(|index| (first_ns + index / 10, format!("{name} {index}")));
     let stream = TestStream::new(&[("service_name", "shop")]).with_lines(lines);
-    client.push_logs(&[stream]).await
+    let streams = [stream];
+    eventually(WRITE_TIMEOUT, || client.push_logs(&streams)).await
 }
 
 /// An open tail response.
@@ -91,6 +97,17 @@ impl ResumingClient {
             }
         }
     }
+
+    /// Compares the lines, including their cursors, with an export of the last day.
+    async fn check_export(&self, client: &TestClient) -> Result<()> {
+        let export = client.get("/api/v1/logs/export", &[QUERY, ("since", "24h")]).await?.success()?.text();
+        let exported = export.lines().map(serde_json::from_str).collect::<Result<Vec<Value>, _>>()?;
+        let to_set = |objects: &[Value]| -> HashSet<String> {
+            objects.iter().filter(|object| object["line"].is_string()).map(Value::to_string).collect()
+        };
+        ensure!(to_set(&self.lines) == to_set(&exported), "the tail and the export returned different lines");
+        Ok(())
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -114,16 +131,48 @@ async fn resumed_tail_returns_the_same_lines_as_an_export() -> Result<()> {
     push(&single.client(), "late", first_ns + 1, 1).await?;
     ensure!(reader.read(&mut tail, 3522).await? == 0, "one response repeated a line");
 
-    let export = single.client().get("/api/v1/logs/export", &[QUERY]).await?.success()?.text();
-    let exported = export.lines().map(serde_json::from_str).collect::<Result<Vec<Value>, _>>()?;
-    let to_set = |objects: &[Value]| -> HashSet<String> {
-        objects.iter().filter(|object| object["line"].is_string()).map(Value::to_string).collect()
-    };
-    ensure!(to_set(&reader.lines) == to_set(&exported), "the tail and the export returned different lines");
+    // These lines move the window past the line that follows them.
+    let burst_ns = now_ns().cast_signed();
+    for batch in 0..3 {
+        push(&single.client(), "burst", burst_ns + batch * 1000, 9000).await?;
+    }
+    ensure!(reader.read(&mut tail, 30_522).await? == 0, "the burst repeated a line");
+    push(&single.client(), "during the burst", burst_ns + 1, 1).await?;
+    ensure!(reader.read(&mut tail, 30_523).await? == 0, "the late scan repeated a line");
+
+    reader.check_export(&single.client()).await?;
 
     let (status, end) = tokio::join!(single.terminate(), tail.read_until("end"));
     ensure!(status?.success() && end?.1 == json!({"end": "shutdown"}), "the shutdown did not end the tail");
     Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lines_that_are_hours_late_are_sent_once_across_a_failover() -> Result<()> {
+    let topology = ClusterTopology { metadata: 1, shards: 3, ..ClusterTopology::default() };
+    let mut cluster = LocalCluster::start(BINARY, &topology).await?;
+    let (ingester, proxy) = (cluster.ingester()?, cluster.proxy()?);
+    let late_ns = now_ns().cast_signed() - 3 * HOUR_NS;
+    push(&ingester, "prompt", now_ns().cast_signed(), 1).await?;
+
+    let mut reader = ResumingClient::default();
+    let mut tail = TailResponse::open(&proxy, &[]).await?;
+    reader.read(&mut tail, 1).await?;
+    push(&ingester, "several pages", late_ns, 10_500).await?;
+    ensure!(reader.read(&mut tail, 10_501).await? == 0, "one response repeated a line");
+
+    // A resumed tail does not know the earlier lines with the timestamps of these lines.
+    drop(tail);
+    push(&ingester, "disconnected", late_ns + 1, 15).await?;
+    let mut tail = TailResponse::open(&proxy, &[("resume", reader.resume.as_str())]).await?;
+    ensure!(reader.read(&mut tail, 10_516).await? <= 1, "the resumed tail repeated a late line");
+
+    cluster.kill("querier-1").await?;
+    push(&ingester, "failover", late_ns + HOUR_NS, 5).await?;
+    let duplicates = reader.read(&mut tail, 10_521).await? + reader.read(&mut tail, 10_521).await?;
+    // Only the prompt line is after the checkpoint, so it is sent again.
+    ensure!(duplicates <= 1, "the failover repeated {duplicates} lines");
+    reader.check_export(&proxy).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -28,7 +28,7 @@ const DEFAULT_SEEDS: &str = "1..5";
 const DEFAULT_QUERIES_PER_SEED: usize = 200;
 
 /// Parses one seed (`3`) or a range with an exclusive end (`1..5`).
-fn parse_seeds(text: &str) -> Result<Vec<u64>> {
+pub(crate) fn parse_seeds(text: &str) -> Result<Vec<u64>> {
     let (start, end) = text.split_once("..").unwrap_or((text, ""));
     let start: u64 = start.trim().parse().with_context(|| {
         format!("invalid seeds {text:?}; expected a number such as 3 or a range such as 1..5")

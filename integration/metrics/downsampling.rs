@@ -5,7 +5,9 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use tricord_model::time_units::HOUR_MS;
-use tricord_testkit::remote_read::{ReadQuery, SAMPLES, decode_samples, remote_read_body};
+use tricord_testkit::remote_read::{
+    ReadQuery, SAMPLES, STREAMED_XOR_CHUNKS, decode_samples, remote_read_body,
+};
 use tricord_testkit::{RemoteSeries, SingleProcess, TestClient, eventually};
 
 use crate::BINARY;
@@ -18,12 +20,14 @@ pub(crate) const RULES: &str =
 const RESOLUTION: &str = "data is downsampled to a resolution of 5m";
 
 /// Queries whose results must equal the raw results.
-const EXACT_QUERIES: [&str; 5] = [
+const EXACT_QUERIES: [&str; 7] = [
     "max_over_time(temperature[1h])",
     "min_over_time(temperature[1h])",
     "sum(sum_over_time(temperature[1h]))",
     "count_over_time(temperature[1h])",
     "avg_over_time(temperature[1h])",
+    "sum_over_time(requests_total[1h])",
+    "increase(temperature[1h] anchored)",
 ];
 /// Queries whose results must be within 1% of the raw results.
 const RATE_QUERIES: [&str; 2] =
@@ -44,7 +48,7 @@ pub(crate) fn test_series(start_ms: i64) -> Vec<RemoteSeries> {
 }
 
 /// Returns the whole response to an instant query.
-async fn query(client: &TestClient, expression: &str, time_ms: i64) -> Result<Value> {
+pub(crate) async fn query(client: &TestClient, expression: &str, time_ms: i64) -> Result<Value> {
     let time = (time_ms / 1000).to_string();
     client.get_json("/api/v1/query", &[("query", expression), ("time", &time)]).await
 }
@@ -64,7 +68,8 @@ async fn compare_tenants(shop: &TestClient, raw: &TestClient, time_ms: i64) -> R
             let error = (first_value(&found)? - first_value(&expected)?).abs();
             ensure!(error <= first_value(&expected)? * tolerance, "{expression}: {found}, raw {expected}");
             ensure!(found["infos"].to_string().contains(RESOLUTION), "{expression}: {found}");
-            ensure!(found["warnings"].is_null() && expected["infos"].is_null(), "{found}, raw {expected}");
+            ensure!(found["warnings"].is_null(), "{expression}: {found}");
+            ensure!(!expected["infos"].to_string().contains(RESOLUTION), "{expression}: raw {expected}");
             responses.push(found);
         }
     }
@@ -72,6 +77,8 @@ async fn compare_tenants(shop: &TestClient, raw: &TestClient, time_ms: i64) -> R
     ensure!((first_value(&short)? - 2.0).abs() < 0.1, "{short}");
     let approximate = query(shop, "stddev_over_time(temperature[1h])", time_ms).await?;
     ensure!(approximate["warnings"].to_string().contains("stddev_over_time is approximate"), "{approximate}");
+    let subquery = query(shop, "avg_over_time(min(temperature)[1h:15s])", time_ms).await?;
+    ensure!(subquery["warnings"].to_string().contains("a subquery may be approximate"), "{subquery}");
 
     // A parameter that is not constant makes the proxy evaluate the call. All samples in the range were dropped.
     let in_proxy =
@@ -92,6 +99,27 @@ async fn compare_tenants(shop: &TestClient, raw: &TestClient, time_ms: i64) -> R
     let series = decode_samples(&response.body)?;
     let ages_ms: Vec<i64> = series[0][0].floats.iter().map(|(t_ms, _)| time_ms - t_ms).collect();
     ensure!(ages_ms == [599_500, 314_500, 299_500, 14_500], "{ages_ms:?}");
+
+    // Remote read states the resolution, even if all samples in its range were dropped.
+    let dropped = [ReadQuery::for_metric("requests_total", time_ms + 60_000, time_ms + 120_000)];
+    for (client, format, expected) in [
+        (shop, SAMPLES, Some(RESOLUTION)),
+        (shop, STREAMED_XOR_CHUNKS, Some(RESOLUTION)),
+        (raw, SAMPLES, None),
+    ] {
+        let response =
+            client.post("/api/v1/read", &headers, remote_read_body(&dropped, &[format])?).await?.success()?;
+        let warning = response.headers.get("x-tricord-warning").and_then(|value| value.to_str().ok());
+        ensure!(warning == expected, "response type {format}: {warning:?}");
+    }
+
+    let queries =
+        ["unknown", "requests_total"].map(|name| ReadQuery::for_metric(name, time_ms - 600_000, time_ms));
+    let body = remote_read_body(&queries, &[STREAMED_XOR_CHUNKS])?;
+    let response = shop.post("/api/v1/read", &headers, body).await?.success()?;
+    let warning = response.headers.get("x-tricord-warning").and_then(|value| value.to_str().ok());
+    ensure!(warning == Some(RESOLUTION), "second streamed query: {warning:?}");
+
     responses.extend([short, approximate, matrix]);
     Ok(responses)
 }
@@ -150,5 +178,29 @@ async fn downsampling_keeps_results_through_cleanup_and_restarts() -> Result<()>
     tricord.kill().await?;
     tricord.restart().await?;
     ensure!(compare_tenants(&shop, &raw, time_ms).await? == expected, "removing the rule changed a response");
+
+    // Without the rule, a delete is not widened.
+    let (start, end) = ((start_ms / 1000 + 330).to_string(), (start_ms / 1000 + 331).to_string());
+    let form = [("match[]", "temperature"), ("start", &start), ("end", &end)];
+    shop.post_form("/api/v1/admin/tsdb/delete_series", &form).await?.success()?;
+    let partly_deleted = query(&shop, "sum_over_time(temperature[1h])", start_ms + HOUR_MS).await?;
+    ensure!(partly_deleted["warnings"].to_string().contains("is approximate"), "{partly_deleted}");
+    eventually(Duration::from_secs(30), || async {
+        admin.flush().await?;
+        admin.post("/api/v1/admin/tsdb/clean_tombstones", &[], "").await?.success()?;
+        ensure!(admin.sum_metric("tricord_querier_tombstones").await? == 0.0, "a tombstone remains");
+        Ok(())
+    })
+    .await?;
+    let cleaned = query(&shop, "sum_over_time(temperature[1h])", start_ms + HOUR_MS).await?;
+    ensure!(cleaned == partly_deleted, "before the cleanup: {partly_deleted}, after it: {cleaned}");
+
+    shop.remote_write(&test_series(start_ms)).await?;
+    for expression in EXACT_QUERIES {
+        let found = query(&shop, expression, time_ms).await?;
+        let expected = query(&raw, expression, time_ms).await?;
+        let is_exact = found["data"] == expected["data"] && found["warnings"].is_null();
+        ensure!(is_exact, "{expression} after writing the samples again: {found}, raw {expected}");
+    }
     Ok(())
 }

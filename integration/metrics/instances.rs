@@ -18,12 +18,13 @@ use crate::storage::released::{archive_path, start_from_archive};
 const LAST_FORMAT_WITHOUT_DERIVATION: u32 = 8;
 
 /// The parts of an input in which generated senders differ. Only the first becomes a label of its own.
-const DIFFERENCES: [&str; 10] = [
+const DIFFERENCES: [&str; 11] = [
     "service.instance.id",
     "faas.instance",
     "service.version",
     "scope version",
     "unit",
+    "start time",
     "scope",
     "name",
     "attribute name",
@@ -31,7 +32,7 @@ const DIFFERENCES: [&str; 10] = [
     "faas.instance and name",
 ];
 /// A new version of a sender can differ in this many of the first `DIFFERENCES`.
-const VERSIONED_DIFFERENCES: usize = 5;
+const VERSIONED_DIFFERENCES: usize = 6;
 
 const SENDERS: usize = 3;
 const POINTS_PER_SENDER: usize = 6;
@@ -42,6 +43,17 @@ enum MetricType {
     Gauge,
     Cumulative,
     Delta,
+    /// A classic histogram. Each sender has a different bound.
+    Histogram,
+}
+
+/// How a sender that is not a delta sender reports its start time.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum StartTime {
+    Stable,
+    /// Computed from an uptime, and off by up to two seconds.
+    Jittering,
+    PreviousExport,
 }
 
 /// Sends a request, of which no data point may be rejected.
@@ -75,6 +87,7 @@ struct GeneratedSenders {
     job: String,
     difference: &'static str,
     metric_type: MetricType,
+    start_time: StartTime,
     /// The start time of each sender. It exports at the end of each following interval.
     starts_ms: [i64; SENDERS],
 }
@@ -94,13 +107,25 @@ impl GeneratedSenders {
         let key = format!("zone.{}", text("attribute name"));
         let attributes = otlp_attributes(&[(&key, "a"), ("job", text("overridden job"))]);
         let point = |step: &i64| {
-            let earlier_steps = if self.metric_type == MetricType::Delta { *step } else { 0 };
-            json!({
-                "startTimeUnixNano": format!("{}000000", self.starts_ms[sender] + earlier_steps * INTERVAL_MS),
+            let start_offset_ms = match (self.metric_type, self.start_time) {
+                (MetricType::Delta, _) | (_, StartTime::PreviousExport) => step * INTERVAL_MS,
+                (_, StartTime::Jittering) => step * 1700 % 4000 - 2000,
+                (_, StartTime::Stable) => 0,
+            };
+            let value = 1000_u64.pow(sender as u32);
+            let mut point = json!({
+                "startTimeUnixNano": format!("{}000000", self.starts_ms[sender] + start_offset_ms),
                 "timeUnixNano": format!("{}000000", self.starts_ms[sender] + (step + 1) * INTERVAL_MS),
-                "asInt": 1000_u64.pow(sender as u32),
                 "attributes": attributes,
-            })
+            });
+            if self.metric_type == MetricType::Histogram {
+                point["count"] = json!(value);
+                point["explicitBounds"] = json!([sender]);
+                point["bucketCounts"] = json!([value, 0]);
+            } else {
+                point["asInt"] = json!(value);
+            }
+            point
         };
         let points: Value = steps.iter().map(point).collect();
 
@@ -111,6 +136,9 @@ impl GeneratedSenders {
             MetricType::Gauge => metric["gauge"] = json!({"dataPoints": points}),
             MetricType::Delta => metric["sum"] = sum(1),
             MetricType::Cumulative => metric["sum"] = sum(2),
+            MetricType::Histogram => {
+                metric["histogram"] = json!({"aggregationTemporality": 2, "dataPoints": points})
+            }
         }
 
         let scope =
@@ -133,7 +161,7 @@ impl GeneratedSenders {
 
     /// Checks that each point is stored once, and that concurrent senders share no series.
     async fn check(&self, client: &TestClient, is_concurrent: bool) -> Result<()> {
-        let selector = format!(r#"{{__name__=~"shop.*", job={:?}}}[1h]"#, self.job);
+        let selector = format!(r#"{{__name__=~"shop.*", job={:?}, le=""}}[1h]"#, self.job);
         let data = client.api("/api/v1/query", &[("query", &selector)]).await?;
         let all_series = data["result"].as_array().context("no result")?;
 
@@ -156,9 +184,15 @@ impl GeneratedSenders {
             total += if is_delta { values[values.len() - 1] } else { values.iter().sum() };
             let senders: BTreeSet<u32> = values.iter().filter_map(|value| value.checked_ilog(1000)).collect();
             assert!(!is_concurrent || senders.len() == 1, "senders share {series}");
-            assert_eq!(values[0] == 0, is_delta && is_separated(&series), "{series}");
+            assert_eq!(values[0] == 0, is_delta, "{series}");
         }
         assert_eq!(total, POINTS_PER_SENDER as u64 * 1_001_001, "{data}");
+
+        if self.metric_type == MetricType::Histogram {
+            let buckets = format!(r#"last_over_time(shop_bucket{{job={:?}}}[1h])"#, self.job);
+            let per_sender = format!("count by (otel_collision) ({buckets})");
+            assert_eq!(client.value(&format!("count({per_sender} == 2)"), None).await?, SENDERS as f64);
+        }
         Ok(())
     }
 }
@@ -173,22 +207,75 @@ async fn different_inputs_are_separated_only_if_they_are_concurrent() -> Result<
     for metric_type in [MetricType::Gauge, MetricType::Cumulative, MetricType::Delta] {
         for (index, difference) in DIFFERENCES.into_iter().enumerate() {
             let job = format!("{metric_type:?} {difference}");
-            // The metrics of one resource are exported together.
+            // The metrics of one resource are exported together, and so are those of forked workers.
             let has_offsets = difference.contains('.');
-            let starts_ms =
-                [0; SENDERS].map(|_| start_ms + if has_offsets { rng.random_range(0..3) * 5_000 } else { 0 });
-            concurrent.push(GeneratedSenders { job: job.clone(), difference, metric_type, starts_ms });
+            let starts_ms = [0, 1, 2].map(|sender| match difference {
+                "start time" => start_ms + sender,
+                _ => start_ms + if has_offsets { rng.random_range(0..3) * 5_000 } else { 0 },
+            });
+            let start_time = StartTime::Stable;
+            let senders =
+                GeneratedSenders { job: job.clone(), difference, metric_type, start_time, starts_ms };
+            match (difference, metric_type) {
+                // Deltas of identical resources add up.
+                ("start time", MetricType::Delta) => {
+                    for request in senders.requests(rng, &[0, 1]) {
+                        export(&server.client(), &request).await?;
+                    }
+                    let query = format!("last_over_time(shop_total{{job={job:?}}}[1h])");
+                    assert_eq!(server.client().value(&format!("max({query})"), None).await?, 2_002_002.0);
+                }
+                _ => concurrent.push(senders),
+            }
 
             if index < VERSIONED_DIFFERENCES {
                 let starts_ms =
                     [0, 1, 2].map(|sender| start_ms + sender * POINTS_PER_SENDER as i64 * INTERVAL_MS);
-                let versions =
-                    GeneratedSenders { job: format!("{job} in turn"), difference, metric_type, starts_ms };
+                let job = format!("{job} in turn");
+                let versions = GeneratedSenders { job, difference, metric_type, start_time, starts_ms };
                 for request in versions.requests(rng, &[0, 1, 2, 3, 4, 5]) {
                     export(&server.client(), &request).await?;
                 }
                 versions.check(&server.client(), false).await?;
             }
+        }
+    }
+
+    concurrent.push(GeneratedSenders {
+        job: "histogram workers".to_owned(),
+        difference: "start time",
+        metric_type: MetricType::Histogram,
+        start_time: StartTime::Stable,
+        starts_ms: [0, 1, 2].map(|sender| start_ms + sender),
+    });
+
+    // A sender that restarts with another scope name follows its predecessor.
+    for metric_type in [MetricType::Gauge, MetricType::Cumulative] {
+        let client = server.client();
+        let job = format!("{metric_type:?} renamed scope");
+        let starts_ms =
+            [0, 1, 2].map(|sender| start_ms + sender * (POINTS_PER_SENDER as i64 * INTERVAL_MS + 1));
+        let start_time = StartTime::Stable;
+        let senders = GeneratedSenders { job, difference: "scope", metric_type, start_time, starts_ms };
+        for sender in 0..SENDERS {
+            export(&client, &senders.request(rng, sender, &[0, 1, 2, 3, 4, 5])).await?;
+        }
+        senders.check(&client, false).await?;
+    }
+
+    // A start time that changes with each export creates no series.
+    for start_time in [StartTime::Jittering, StartTime::PreviousExport] {
+        for metric_type in [MetricType::Gauge, MetricType::Cumulative] {
+            let job = format!("{metric_type:?} {start_time:?}");
+            let starts_ms = [0, 1, 2].map(|sender| start_ms + sender * 100_000);
+            let senders =
+                GeneratedSenders { job, difference: "start time", metric_type, start_time, starts_ms };
+            for sender in 0..SENDERS {
+                for steps in [[0, 1, 2], [3, 4, 5], [0, 1, 2]] {
+                    export(&server.client(), &senders.request(rng, sender, &steps)).await?;
+                }
+            }
+            senders.check(&server.client(), false).await?;
         }
     }
 

@@ -44,6 +44,16 @@ async fn deltas_count_once_in_any_arrival_order() -> Result<()> {
     let response =
         send_delta(&TestClient::new(tricord.otlp_http()), start_ms + 10 * DELTA_INTERVAL_MS, 5).await?;
     ensure!(response.contains("service.instance.id"), "{response}");
+
+    // The first increment, and one after a long silence, are each visible to the usual alert.
+    let otlp = TestClient::new(tricord.otlp_http());
+    let rare_ms = start_ms + 23 * DELTA_INTERVAL_MS;
+    send_delta(&otlp, rare_ms, 3).await?;
+    for (end_ms, expected) in [(start_ms + 2 * DELTA_INTERVAL_MS, 2.0), (rare_ms + DELTA_INTERVAL_MS, 3.0)] {
+        let query = format!("increase(orders_total[1m] @ {})", end_ms as f64 / 1000.0);
+        let increase = tricord.client().value(&query, None).await?;
+        ensure!(increase >= expected, "{query} is {increase}");
+    }
     Ok(())
 }
 

@@ -1,5 +1,8 @@
 //! Runs `tricord import` against blocks from promtool, Debian's Prometheus and VictoriaMetrics.
 
+mod thanos_recipes;
+mod verification;
+
 use std::collections::BTreeMap;
 use std::io::Write;
 use std::path::Path;
@@ -140,7 +143,21 @@ async fn killed_and_resumed_import_equals_promtool_dump() -> Result<()> {
 
     check_options(&server, dir, start_ms).await?;
     check_thanos_bucket(&server, dir, &expected).await?;
+    thanos_recipes::check(&server, dir, start_ms).await?;
     check_corrupt_blocks(&server, dir).await
+}
+
+/// Copies a block as Thanos would upload it, with external labels.
+fn copy_block(block: &Path, copy: &Path, labels: &[(&str, &str)]) -> Result<()> {
+    std::fs::create_dir_all(copy.join("chunks"))?;
+    for name in ["index", "chunks/000001"] {
+        std::fs::copy(block.join(name), copy.join(name))?;
+    }
+
+    let labels: BTreeMap<&str, &str> = labels.iter().copied().collect();
+    let mut meta: serde_json::Value = serde_json::from_slice(&std::fs::read(block.join("meta.json"))?)?;
+    meta["thanos"] = serde_json::json!({"labels": labels});
+    Ok(std::fs::write(copy.join("meta.json"), meta.to_string())?)
 }
 
 /// Imports two copies of the blocks in `dir/data`, which differ only in an external label.
@@ -151,15 +168,7 @@ async fn check_thanos_bucket(server: &SingleProcess, dir: &Path, samples: &Float
 
     for site in ["eu", "us"] {
         for (index, block) in blocks.iter().enumerate() {
-            let copy = dir.join(format!("bucket/{site}{index:024}"));
-            std::fs::create_dir_all(copy.join("chunks"))?;
-            for name in ["index", "chunks/000001"] {
-                std::fs::copy(block.join(name), copy.join(name))?;
-            }
-            let mut meta: serde_json::Value =
-                serde_json::from_slice(&std::fs::read(block.join("meta.json"))?)?;
-            meta["thanos"] = serde_json::json!({"labels": {"site": site}});
-            std::fs::write(copy.join("meta.json"), meta.to_string())?;
+            copy_block(block, &dir.join(format!("bucket/{site}{index:024}")), &[("site", site)])?;
         }
         for (labels, values) in samples {
             expected.insert(labels.replace('}', &format!(", site=\"{site}\"}}")), values.clone());
@@ -210,7 +219,8 @@ async fn check_corrupt_blocks(server: &SingleProcess, dir: &Path) -> Result<()> 
     Ok(())
 }
 
-/// Returns an integer histogram, a float histogram, and a float series that ends with a staleness marker.
+/// Returns an integer histogram, a float histogram, and a float series that ends with a staleness marker. Of
+/// the two series `ovens`, one has the external label as its own.
 fn recent_series(start_ms: i64) -> Result<Vec<u8>> {
     let histogram = |index: i64| Histogram {
         sum: Some(index as f64 / 3.0),
@@ -240,7 +250,14 @@ fn recent_series(start_ms: i64) -> Result<Vec<u8>> {
         ..TimeSeries::default()
     };
     let samples = vec![Sample::new(start_ms, 1.0), Sample::new(start_ms + 1, STALE_NAN)];
+    let ovens = |site: Option<Label>| TimeSeries {
+        labels: std::iter::once(Label::new("__name__", "ovens")).chain(site).collect(),
+        samples: vec![Sample::new(start_ms, 4.0)],
+        ..TimeSeries::default()
+    };
     let timeseries = vec![
+        ovens(None),
+        ovens(Some(Label::new("site", "a"))),
         TimeSeries { histograms: integers.collect(), ..series("integer") },
         TimeSeries { histograms: floats.collect(), ..series("float") },
         TimeSeries { samples, ..series("stale") },
@@ -297,7 +314,13 @@ async fn snapshot_and_remote_read_keep_histograms_and_apply_tombstones() -> Resu
         assert!(
             actual.iter().flat_map(|series| &series.floats).any(|sample| tricord_model::is_stale(sample.1))
         );
+        assert_eq!(read(&server, tenant, "ovens").await?.len(), 2, "{tenant}");
     }
+
+    // Prometheus would apply this matcher only to series without their own `site`.
+    let args = format!(r#"{} --match ovens{{site="a"}} --tenant site"#, remote_read(&url, start_ms));
+    check_import(&server, dir, &format!("{args} --drop-external-labels"), true, "2 samples imported").await?;
+    assert_eq!(read(&server, "site", "ovens").await?.len(), 2);
     Ok(())
 }
 

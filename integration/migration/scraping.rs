@@ -178,7 +178,9 @@ async fn targets_and_series_equal_those_of_prometheus() -> Result<()> {
     let flag = format!("--scrape-config={}", config.display());
     let tricord = SingleProcess::builder(BINARY).flags([flag]).start().await?;
     let ours = tricord.client();
-    wait_until_equal(&ours, &theirs, TARGET_FIELDS, "count(up == 1)", 10.0).await?;
+    // Targets move while the hosts of a cluster start, and a new owner cannot end the series that it has never seen.
+    let settled_targets = "count(up == 1 and count_over_time(up[1m]) >= 5)";
+    wait_until_equal(&ours, &theirs, TARGET_FIELDS, settled_targets, 10.0).await?;
     ensure!(ours.value("count({job=\"node\"})", None).await? > 200.0);
     let metadata = ours.get("/api/v1/metadata", &[("metric", "stays")]).await?.json()?;
     ensure!(metadata["data"]["stays"][0]["help"] == "Stays.", "{metadata}");
@@ -227,6 +229,7 @@ async fn protobuf_and_text_formats_yield_the_same_series() -> Result<()> {
         let text = series.extract_if(.., |(name, _)| name.contains("PrometheusText"));
         let text: Vec<_> = text.map(|(name, _)| name.replace("Text0.0.4", "Proto")).collect();
         ensure!(text.len() > 200 && text.iter().any(|name| name.contains("quantile=\"1.0\"")), "{text:?}");
+        ensure!(!client.query("{quantile=\"1\"}", None).await?.is_empty(), "quantiles are compared as text");
         ensure!(series.len() == text.len() && series.iter().all(|(name, _)| text.contains(name)));
         Ok(())
     })
@@ -283,7 +286,7 @@ async fn scrapes_are_buffered_while_the_data_node_is_down() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn scrape_over_the_memory_limit_is_skipped_and_rejected_series_are_logged() -> Result<()> {
+async fn scrape_over_the_memory_limit_fails_and_rejected_series_are_logged() -> Result<()> {
     let (dir, (exporter, address)) = (TempDir::new()?, MockExporter::start().await?);
     let labels: String = (0..300).map(|index| format!("label{index}=\"a\",")).collect();
     exporter.set("/metrics", &format!("requests_total 1\nwide{{{labels}}} 1\n"));
@@ -304,10 +307,15 @@ async fn scrape_over_the_memory_limit_is_skipped_and_rejected_series_are_logged(
     eventually(TIMEOUT, || async {
         let targets = client.get("/api/v1/targets", &[]).await?.text();
         ensure!(targets.contains("exceed the memory limit"), "{targets}");
+        ensure!(client.value("up", None).await? == 0.0);
         Ok(())
     })
     .await?;
-    ensure!(client.value("min_over_time(up[10m])", None).await? == 1.0);
-    ensure!(client.value("requests_total", None).await? == 1.0, "the series was marked as stale");
-    Ok(())
+
+    exporter.set("/metrics", "requests_total 2\n");
+    eventually(TIMEOUT, || async {
+        ensure!(client.value("requests_total * up", None).await? == 2.0);
+        Ok(())
+    })
+    .await
 }

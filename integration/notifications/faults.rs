@@ -1,6 +1,8 @@
 //! Kills and pauses the process that sends notifications, and the metadata group that stores their state.
 
 pub(super) mod failover;
+#[cfg(feature = "sql")]
+mod ledger;
 mod workload;
 
 use std::collections::BTreeSet;
@@ -85,9 +87,14 @@ async fn page_escalates_and_does_not_resolve_without_a_metadata_quorum() -> Resu
     let first = receiver.wait_for(sent_to("first-responder", "Broken")).await?;
     let page_id = first.text("/page/id");
 
-    let listed = alerts.get("alerts").await?;
-    let lifetime = parse_time(&listed[0]["endsAt"])?.duration_since(parse_time(&listed[0]["updatedAt"])?);
-    ensure!(lifetime.as_secs() < 15, "the alert would outlast the outage: {listed}");
+    // A slow evaluation extends the alert to 20 seconds, until later ones have used up that time.
+    let lifetime = eventually(TIMEOUT, || async {
+        let listed = alerts.get("alerts").await?;
+        let lifetime = parse_time(&listed[0]["endsAt"])?.duration_since(parse_time(&listed[0]["updatedAt"])?);
+        ensure!(lifetime.as_secs() < 15, "the alert would outlast the outage: {listed}");
+        Ok(lifetime)
+    })
+    .await?;
     cluster.kill("metadata-1").await?;
     cluster.kill("metadata-2").await?;
     let expired_at = Timestamp::now() + lifetime + SignedDuration::from_secs(2);

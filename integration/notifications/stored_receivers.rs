@@ -3,12 +3,13 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
+use axum::http::StatusCode;
 use serde_json::{Value, json};
 use tricord_testkit::{SingleProcess, TestClient, eventually};
 
 use super::faults::SHORT_LEASE_FLAG;
 use super::faults::failover::find_lease_holder;
-use super::fixture::{NotificationFixture, PAGING_CONFIG, api_clients, sent_to};
+use super::fixture::{NotificationFixture, api_clients, sent_to};
 use super::{BINARY, TIMEOUT};
 use crate::backup::{backup, restore};
 use crate::correlation::incidents::write_outage;
@@ -42,7 +43,9 @@ async fn wait_for_key_warning(client: &TestClient, is_expected: bool) -> Result<
 
 #[tokio::test(flavor = "multi_thread")]
 async fn routes_alerts_and_incidents_without_a_restart() -> Result<()> {
-    let mut fixture = NotificationFixture::new().await?;
+    // A file with a receiver of the same name must not turn off the stored one.
+    let file = "{route: {receiver: team}, receivers: [{name: team}]}";
+    let mut fixture = NotificationFixture::with_routing(file).await?;
     fixture.flags.push("--rules-inspection-interval=1s".to_owned());
     let tricord = fixture.start().await?;
     let client = tricord.client();
@@ -70,14 +73,29 @@ async fn routes_alerts_and_incidents_without_a_restart() -> Result<()> {
     ensure!(log.lines().any(|line| line.contains("audit") && line.contains(TEAM)), "{log}");
     ensure!(!log.contains(SECRET_PATH), "{log}");
 
-    client.request("DELETE", TEAM, "").await?.success()?;
-    // Another proxy applies the change when its watch reports it.
+    // A receiver whose test has failed is reported wherever a delivery is promised.
     eventually(TIMEOUT, || async {
-        let status = on_call.get("status").await?;
-        ensure!(!status["receivers"].to_string().contains("team"), "{status}");
+        let status = on_call.get("status").await?.to_string();
+        ensure!(status.contains(r#""pending":0"#), "a success would clear the failure: {status}");
         Ok(())
     })
-    .await
+    .await?;
+    fixture.receiver.respond_next(SECRET_PATH, StatusCode::FORBIDDEN);
+    on_call.post("test", &json!({"receiver": "team (stored)"})).await?;
+    let labels = json!({"alertname": "Next", "severity": "critical"}).to_string();
+    let list = client.get_json("/api/v1/on-call/recipients", &[("labels", labels.as_str())]).await?;
+    ensure!(list["data"]["recipients"][0]["last_error"].to_string().contains("403"), "{list}");
+    eventually(TIMEOUT, || async {
+        let status = read_text(&client, STATUS).await?;
+        ensure!(status.contains("notifications to a receiver are failing"), "{status}");
+        Ok(())
+    })
+    .await?;
+
+    client.request("DELETE", TEAM, "").await?.success()?;
+    let status = on_call.get("status").await?;
+    ensure!(!status["receivers"].to_string().contains("team (stored)"), "{status}");
+    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -85,6 +103,8 @@ async fn notifies_after_a_failover() -> Result<()> {
     let mut fixture = NotificationFixture::new().await?;
     fixture.add_file("--secret-key-file", "key", &"k".repeat(32))?;
     fixture.flags.push(SHORT_LEASE_FLAG.to_owned());
+    // An on-call file needs no Alertmanager file.
+    fixture.add_file("--on-call-config", "on-call.yaml", "people: {substitute: {receivers: [team]}}")?;
     let mut cluster = fixture.start_cluster(1).await?;
     let mut proxies = Vec::new();
     for name in ["proxy-1", "proxy-2"] {
@@ -93,6 +113,9 @@ async fn notifies_after_a_failover() -> Result<()> {
 
     let definition = webhook(&fixture, &json!({}));
     eventually(TIMEOUT, || async { proxies[0].1.put_json(TEAM, &definition).await?.success() }).await?;
+    let listed = read_text(&proxies[1].1, "/alertmanager/api/v2/receivers").await?;
+    ensure!(listed.contains("team"), "the other proxy lacks the receiver: {listed}");
+
     let holder = find_lease_holder(&proxies).await?;
     cluster.kill(holder).await?;
 
@@ -151,7 +174,10 @@ async fn notifies_after_a_restore_once_the_key_is_back() -> Result<()> {
     eventually(TIMEOUT, || alerts.fire(&labels)).await?;
     eventually(DELIVERY_TIMEOUT, || async {
         let status = on_call.get("status").await?.to_string();
-        ensure!(status.contains("secret key is unavailable"), "{status}");
+        ensure!(
+            status.contains("secret key is unavailable") && status.contains(r#""pending":1"#),
+            "{status}"
+        );
         Ok(())
     })
     .await?;
@@ -163,9 +189,7 @@ async fn notifies_after_a_restore_once_the_key_is_back() -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn rejects_files_changed_addresses_and_forwarded_requests() -> Result<()> {
-    let mut fixture = NotificationFixture::new().await?;
-    let path = fixture.write("shop.yaml", PAGING_CONFIG)?;
-    fixture.flags.push(format!("--alertmanager-config=shop@{}", path.display()));
+    let fixture = NotificationFixture::new().await?;
     let tricord = fixture.start().await?;
     let client = tricord.client();
 
@@ -183,7 +207,6 @@ async fn rejects_files_changed_addresses_and_forwarded_requests() -> Result<()> 
         ensure!(response.status == 400 && response.text().contains(message), "{}", response.text());
     }
 
-    assert_eq!(client.clone().with_tenant("shop").put_json(TEAM, &stored).await?.status, 409);
     for header in
         [("X-Forwarded-For", "127.0.0.1"), ("Host", "rebound.example"), ("Sec-Fetch-Site", "cross-site")]
     {

@@ -10,7 +10,8 @@ use flate2::write::GzEncoder;
 use serde_json::{Value, json};
 use tricord_model::protobuf::{self, put};
 use tricord_testkit::{
-    ClusterTopology, HttpResponse, LocalCluster, SingleProcess, TestClient, TestProfile, eventually,
+    ClusterTopology, HttpResponse, LocalCluster, SingleProcess, TestClient, TestProfile, TestSpan,
+    eventually, resource_spans,
 };
 
 use crate::BINARY;
@@ -338,6 +339,64 @@ async fn check_replaced_pods(fixture: &ApiFixture) -> Result<()> {
     Ok(())
 }
 
+/// Uploads the heaps of two pods that differ only in their session, and whose sample labels alternate.
+async fn check_untagged_pods(fixture: &ApiFixture) -> Result<()> {
+    for (round, queue) in (0i64..).zip(["even", "odd", "even", "odd"]) {
+        for session in ["1", "2"] {
+            let heap = TestProfile::heap(fixture.start_ms + 15_000 * round)
+                .with_labeled_stacks("main;cache 100", &[("queue", queue)]);
+            fixture
+                .client
+                .push_profile(&[("service_name", "jobs"), ("__session_id__", session)], &heap)
+                .await?;
+        }
+    }
+
+    for (matcher, expected) in [(r#"service_name="jobs""#, 200), (r#"queue="odd""#, 100)] {
+        let query = format!("{HEAP}{{{matcher}}}");
+        assert_eq!(fixture.native("flamegraph", &[("query", query.as_str())]).await?["total"], expected);
+    }
+    let names = fixture.native("labels", &[("query", HEAP)]).await?.to_string();
+    ensure!(names.contains("queue") && !names.contains("__sample_labels__"), "{names}");
+    Ok(())
+}
+
+/// Uploads the allocations since the start of a process, and deltas.
+async fn check_cumulative_uploads(fixture: &ApiFixture) -> Result<()> {
+    for (service, totals) in [("cumulative", [1, 2, 3, 4, 5, 6]), ("deltas", [1, 2, 3, 1, 2, 3])] {
+        for (round, total) in (0i64..).zip(totals) {
+            let path = format!("/ingest?name={service}.alloc_space&from={}", fixture.time(15 * round));
+            fixture.client.post(&path, &[], format!("main {total}")).await?.success()?;
+        }
+
+        let query = format!(r#"memory:alloc_space:bytes:space:bytes{{service_name="{service}"}}"#);
+        for path in ["/api/v1/profiles/flamegraph", "/api/v1/profiles/totals"] {
+            let response = fixture.client.get_json(path, &[("query", query.as_str())]).await?;
+            let has_warning = response["warnings"].to_string().contains("keep growing");
+            assert_eq!(has_warning, service == "cumulative", "{response}");
+        }
+    }
+    Ok(())
+}
+
+/// Selects samples that have only a span ID by their trace, before and after the trace is stored.
+async fn check_trace_of_span_samples(fixture: &ApiFixture) -> Result<()> {
+    let profile = TestProfile::cpu(fixture.start_ms)
+        .with_stacks("main;idle 70")
+        .with_labeled_stacks("main;work 30", &[("span_id", "c3")]);
+    fixture.client.push_profile(&[("service_name", "java")], &profile).await?;
+
+    let parameters = [("query", CPU), ("trace_id", "d4")];
+    let unknown = fixture.client.get_json("/api/v1/profiles/flamegraph", &parameters).await?;
+    ensure!(unknown["warnings"].to_string().contains("is not stored"), "{unknown}");
+
+    let start_ns = fixture.start_ms as u64 * 1_000_000;
+    let span = TestSpan::new(0xd4u64, 0xc3u64, "work", start_ns, start_ns + 1000);
+    fixture.client.export_traces(&[resource_spans(&[("service.name", "java")], &[span])]).await?;
+    assert_eq!(fixture.native("flamegraph", &parameters).await?["total"], 30);
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn query_apis_return_the_uploaded_profiles() -> Result<()> {
     let tricord = SingleProcess::start(BINARY).await?;
@@ -349,6 +408,9 @@ async fn query_apis_return_the_uploaded_profiles() -> Result<()> {
     check_render(&fixture).await?;
     check_errors(&fixture).await?;
     check_replaced_pods(&fixture).await?;
+    check_untagged_pods(&fixture).await?;
+    check_cumulative_uploads(&fixture).await?;
+    check_trace_of_span_samples(&fixture).await?;
 
     let other = ApiFixture { client: tricord.client().with_tenant("other"), ..fixture };
     assert_eq!(other.call_json("GetProfileStats", json!({})).await?, json!({ "dataIngested": false }));

@@ -88,8 +88,10 @@ async fn backfill_joins_live_results_without_gaps() -> Result<()> {
     let after = client.query(ended_selector, Some((end_s + 5) as f64)).await?;
     ensure!(after.is_empty(), "the series should be stale: {after:?}");
     let error_counts = recent_samples(&client, "shop:errors").await?;
+    // The line was late, so the ruler may also have written one current sample for it.
+    let past_count = error_counts.iter().filter(|(time_ms, _)| *time_ms < (now_s - 10) * 1000).count();
     ensure!(
-        error_counts.len() == 10 && error_counts.iter().all(|(_, value)| *value == 1.0),
+        past_count == 10 && error_counts.len() <= 11 && error_counts.iter().all(|(_, value)| *value == 1.0),
         "{error_counts:?}"
     );
 

@@ -206,7 +206,9 @@ async fn groups_miss_no_evaluation_when_proxies_are_killed() -> Result<()> {
         }
     }
     writer.abort();
-    let notifications = alertmanager.drain();
+    let mut notifications = alertmanager.drain();
+    // Each outage of the data nodes may start this alert again.
+    notifications.retain(|(alert, _)| alert["labels"]["alertname"] != "TricordRulesStalled");
     check_notifications(&notifications)?;
     println!(
         "{kills} kills and pauses: checked {checked} recent samples and {} notifications",

@@ -11,6 +11,7 @@ use tricord_testkit::{SingleProcess, TestClient, eventually};
 use super::{BINARY, TIMEOUT, fetch_rule, recent_samples, write_file};
 
 const CONFIG_API: &str = "/prometheus/config/v1/rules";
+const IGNORED_METRIC: &str = "tricord_rule_group_last_ignored_input_timestamp_seconds";
 /// The number of one-second periods that have input.
 const PERIODS: i64 = 100;
 const KILLS: usize = 5;
@@ -76,7 +77,7 @@ fn input_series(start_ms: i64) -> Vec<Series> {
 }
 
 /// Waits until a rule is healthy and has completed its periods up to `time_ms`.
-async fn wait_for_progress(client: &TestClient, name: &str, time_ms: i64) -> Result<()> {
+pub(crate) async fn wait_for_progress(client: &TestClient, name: &str, time_ms: i64) -> Result<()> {
     eventually(TIMEOUT, || async {
         let rule = fetch_rule(client, name).await?;
         let progress: jiff::Timestamp = rule["completedUntil"].as_str().context("no progress")?.parse()?;
@@ -117,6 +118,8 @@ async fn each_period_counts_once_through_kills() -> Result<()> {
         json!({"rollup": "queue:stats", "selector": "queue", "type": "gauge"}),
         json!({"rollup": "queue:histogram", "selector": "queue", "type": "gauge", "output": "histogram"}),
     ];
+    // The gap of the pod that joins is longer than this.
+    rules[0]["lookback"] = json!("5s");
     rules.iter_mut().for_each(|rule| rule["backfill"] = json!("150s"));
     let (status, body) = post_group(&tricord.client(), json!(rules)).await?;
     ensure!(status == 202, "{body}");
@@ -252,5 +255,132 @@ async fn late_samples_count_once() -> Result<()> {
     tricord.kill().await?;
     tricord.restart().await?;
     wait_for_progress(&client, "all:orders", now_ms()).await?;
-    check_values(&client, now_ms(), &[("all:orders", 18.0)]).await
+    check_values(&client, now_ms(), &[("all:orders", 18.0)]).await?;
+
+    // Each warning lasts for one period. The restart causes this one too, so wait until it has ended.
+    let since_s = now_ms() as f64 / 1000.0;
+    for is_importing in [false, true] {
+        eventually(TIMEOUT, || async {
+            if is_importing {
+                client
+                    .import(&format!("orders_total{{pod=\"imported\"}} 1 {}\n", now_ms() - 3_600_000))
+                    .await?;
+            }
+            let rule = fetch_rule(&client, "all:orders").await?;
+            ensure!(rule["warnings"].to_string().contains("too old for this rule") == is_importing, "{rule}");
+            Ok(())
+        })
+        .await?;
+    }
+    let ignored_s = client.sum_metric(IGNORED_METRIC).await?;
+    ensure!(ignored_s <= since_s, "an uncertain warning counts as ignored input");
+    Ok(())
+}
+
+/// Starts a process with a rule of `kind` that has read all of its input, and returns the process and the rule.
+async fn start_orders_rule(kind: &str, flags: &[&str]) -> Result<(SingleProcess, Value)> {
+    let tricord = SingleProcess::builder(BINARY).flags(flags.iter().copied()).start().await?;
+    let client = tricord.client();
+    let samples = [(now_ms() - 120_000, 0), (now_ms() - 10_000, 5)];
+    client.remote_write_v2(&[float_series("orders", &[], samples.into_iter())]).await?;
+
+    let rule = json!({"rollup": "all:orders", "selector": "orders", "type": kind, "backfill": "30s"});
+    let (status, body) = post_group(&client, json!([rule])).await?;
+    ensure!(status == 202, "{body}");
+    wait_for_progress(&client, "all:orders", now_ms()).await?;
+    ensure!(client.sum_metric(IGNORED_METRIC).await? <= 0.0, "prompt input counts as ignored");
+    Ok((tricord, rule))
+}
+
+/// Sends samples for a period that has run, until the rule reports them. The metric outlasts the warning.
+async fn check_late_samples_are_reported(client: &TestClient) -> Result<()> {
+    let time_ms = now_ms() - 15_000;
+    eventually(TIMEOUT, || async {
+        client.import(&format!("orders{{pod=\"{}\"}} 0 {time_ms}\n", now_ms())).await?;
+        ensure!(client.sum_metric(IGNORED_METRIC).await? > 0.0, "the late samples are not reported");
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn late_samples_of_a_gauge_are_reported() -> Result<()> {
+    let (tricord, _) = start_orders_rule("gauge", &[]).await?;
+    check_late_samples_are_reported(&tricord.client()).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn recount_fits_the_query_limits() -> Result<()> {
+    // Each period has 20 samples, and the backfill has 600.
+    let tricord = SingleProcess::builder(BINARY).flags(["--proxy-max-samples=300"]).start().await?;
+    let client = tricord.client();
+    let start_ms = now_ms() - 40_000;
+    let samples = (0..800).map(|n| (start_ms + n * 50, n));
+    client.remote_write_v2(&[float_series("queue", &[], samples)]).await?;
+
+    let rule = json!({"rollup": "all:queue", "selector": "queue", "type": "gauge", "backfill": "30s"});
+    let (status, body) = post_group(&client, json!([rule])).await?;
+    ensure!(status == 202, "{body}");
+    wait_for_progress(&client, "all:queue", now_ms()).await?;
+    ensure!(client.sum_metric(IGNORED_METRIC).await? <= 0.0, "the recount has failed");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn reused_address_is_no_ignored_input() -> Result<()> {
+    let tricord = SingleProcess::start(BINARY).await?;
+    let client = tricord.client();
+    let target = [("job", "apps"), ("instance", "reused"), ("service_name", "web")];
+    let info = float_series("target_info", &target, std::iter::once((now_ms() - 4 * 86_400_000, 1)));
+    let start_ms = now_ms() - 30_000;
+    let up = float_series("up", &target[..2], (0..90).map(|n| (start_ms + n * 1000, 1)));
+    client.remote_write_v2(&[info, up]).await?;
+    eventually(TIMEOUT, || async {
+        client.request("PUT", "/api/v1/tags/owners", "service,team\nweb,shop\n").await?.success()
+    })
+    .await?;
+
+    let rule = json!({"rollup": "team:up", "selector": "up", "type": "gauge", "by": ["tag_team"], "backfill": "30s"});
+    let (status, body) = post_group(&client, json!([rule])).await?;
+    ensure!(status == 202, "{body}");
+    wait_for_progress(&client, "team:up", now_ms()).await?;
+    ensure!(
+        client.sum_metric(IGNORED_METRIC).await? <= 0.0,
+        "the warning about tags counts as ignored input"
+    );
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn delete_causes_no_warning_for_a_gauge() -> Result<()> {
+    let (tricord, _) = start_orders_rule("gauge", &["--proxy-enable-admin-api=true"]).await?;
+    let client = tricord.client();
+    client.post_form("/api/v1/admin/tsdb/delete_series", &[("match[]", "orders")]).await?.success()?;
+
+    wait_for_progress(&client, "all:orders", now_ms() + 2000).await?;
+    ensure!(client.sum_metric(IGNORED_METRIC).await? <= 0.0, "the delete counts as ignored input");
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn late_samples_from_before_an_edit_are_reported() -> Result<()> {
+    let (tricord, mut rule) = start_orders_rule("counter", &[]).await?;
+    rule["by"] = json!(["job"]);
+    let (status, body) = post_group(&tricord.client(), json!([rule])).await?;
+    ensure!(status == 202, "{body}");
+    check_late_samples_are_reported(&tricord.client()).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn correction_is_reported_if_its_baseline_may_be_gone() -> Result<()> {
+    // The baseline precedes the rule's first period, so no sample count falls.
+    let (tricord, _) = start_orders_rule("counter", &["--proxy-enable-admin-api=true"]).await?;
+    let end_s = (now_ms() / 1000 - 100).to_string();
+    let parameters = [("match[]", "orders"), ("end", end_s.as_str())];
+    tricord.client().post_form("/api/v1/admin/tsdb/delete_series", &parameters).await?.success()?;
+    check_late_samples_are_reported(&tricord.client()).await?;
+
+    // The retention is shorter than the lookback.
+    let (tricord, _) = start_orders_rule("counter", &["--retention=5m"]).await?;
+    check_late_samples_are_reported(&tricord.client()).await
 }

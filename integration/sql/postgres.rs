@@ -8,7 +8,7 @@ use anyhow::{Context, Result, ensure};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::process::Command;
-use tricord_testkit::{SingleProcess, free_ports};
+use tricord_testkit::{SingleProcess, eventually, free_ports};
 
 use super::support::BINARY;
 use crate::api::otel_sdk::run_script;
@@ -53,6 +53,14 @@ pub(crate) async fn exchange(port: &str, bytes: &[u8]) -> Result<String> {
     Ok(String::from_utf8_lossy(&response).into_owned())
 }
 
+async fn ensure_response_has(port: &str, query: &str, expected: &str) -> Result<()> {
+    let length = u32::try_from(query.len() + 5)?.to_be_bytes();
+    let response =
+        exchange(port, &[b"Q".as_slice(), &length, query.as_bytes(), b"\0X\0\0\0\x04"].concat()).await?;
+    ensure!(response.contains(expected), "{response:?}");
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Java and the Python clients"]
 async fn real_clients_bind_parameters_read_types_and_cancel() -> Result<()> {
@@ -80,10 +88,12 @@ async fn real_clients_bind_parameters_read_types_and_cancel() -> Result<()> {
 async fn sessions_return_rows_limit_messages_and_end_at_shutdown() -> Result<()> {
     let (mut tricord, port) = start_server().await?;
 
-    let query = b"SELECT 'rows: ' || count(*) FROM samples\0";
-    let length = u32::try_from(query.len() + 4)?.to_be_bytes();
-    let response = exchange(&port, &[b"Q".as_slice(), &length, query, b"X\0\0\0\x04"].concat()).await?;
-    ensure!(response.contains("rows: 1"), "{response:?}");
+    ensure_response_has(&port, "SELECT 'rows: ' || count(*) FROM samples", "rows: 1").await?;
+
+    tricord.client().import("traces_spanmetrics_outage_intervals_total 1\n").await?;
+    let query = "SELECT count(*) FROM samples WHERE name = 'traces_spanmetrics_calls_total'";
+    eventually(Duration::from_secs(60), || ensure_response_has(&port, query, "shard was unavailable"))
+        .await?;
 
     // A message is rejected by its announced length, before its body arrives.
     let response = exchange(&port, b"Q\x10\0\0\0").await?;

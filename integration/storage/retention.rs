@@ -2,6 +2,8 @@
 //! change their class, and a class cannot be removed while it has data. Expired log records are hidden from
 //! queries and later removed from disk.
 
+mod examples;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::time::Duration;

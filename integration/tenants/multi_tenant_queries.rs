@@ -88,6 +88,9 @@ async fn every_api_reads_exactly_the_requested_tenants() -> Result<()> {
         write_all_signals(&client, tenant, value).await?;
     }
     let both = client.clone().with_tenant("b|a");
+    let structural = both.get("/tempo/api/search", &[("q", "{} >> {}")]).await?.success()?;
+    let headers = format!("{:?}", structural.headers);
+    ensure!(headers.contains("traces that cross tenants"), "{headers}");
     for (path, parameters) in MARKED_REQUESTS {
         let text = both.get(path, parameters).await?.success().with_context(|| (*path).to_owned())?.text();
         ensure!(markers_in(&text) == ["of-a", "of-b"], "{path} {parameters:?}: {text}");

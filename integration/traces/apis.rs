@@ -310,6 +310,10 @@ async fn ingests_zipkin_spans_with_shared_ids() -> Result<()> {
         ("{ rootServiceName = \"shop\" && duration = 2ms } | count() = 4".to_owned(), 1),
         ("{ span.error != nil }".to_owned(), 0),
         // If two spans share an ID, the client span is the parent of the server span.
+        (format!("{{ kind = client }} > {stock_server}"), 1),
+        (format!("{stock_server} < {{ kind = client }}"), 1),
+        (format!("{{ kind = server }} > {stock_server}"), 0),
+        ("{ span:childCount = 1 } | count() = 3".to_owned(), 1),
         (
             "{ parent.service.name = \"shop\" && resource.service.name = \"stock\" } | count() = 1"
                 .to_owned(),
@@ -322,5 +326,25 @@ async fn ingests_zipkin_spans_with_shared_ids() -> Result<()> {
         let traces = client.get_json("/tempo/api/search", &[("q", query.as_str())]).await?;
         ensure!(traces["traces"].as_array().map(Vec::len) == Some(expected_count), "{query}: {traces}");
     }
+
+    // A lookup gives the server span its own ID, so the four spans form a chain.
+    let trace = client.get_json(&format!("/jaeger/api/traces/{TRACE_ID}"), &[]).await?;
+    let mut id = json!(root);
+    for _ in 0..3 {
+        let mut spans = trace["data"][0]["spans"].as_array().into_iter().flatten();
+        let child = spans.find(|span| span["references"][0]["spanID"] == id);
+        id = child.map(|span| span["spanID"].clone()).unwrap_or_default();
+    }
+    ensure!(id == query, "{trace}");
+
+    // Newer traces do not displace the call from the dependencies.
+    let newer = (1..=500).map(|trace: u64| {
+        json!({"traceId": format!("{trace:032x}"), "id": root, "timestamp": now_us + 1, "duration": 1,
+            "localEndpoint": {"serviceName": "cron"}})
+    });
+    client.post("/api/v2/spans", &[json], Value::from_iter(newer).to_string()).await?.success()?;
+    let end_ms = (now_us / 1000 + 1000).to_string();
+    let links = client.get_json("/jaeger/api/dependencies", &[("endTs", end_ms.as_str())]).await?;
+    ensure!(links["data"] == json!([{"parent": "shop", "child": "stock", "callCount": 1}]), "{links}");
     Ok(())
 }

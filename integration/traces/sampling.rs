@@ -177,6 +177,14 @@ async fn sampling_old_traces_preserves_counts() -> Result<()> {
             == ((20 * SPANS_PER_TRACE) as f64, String::new())
     );
 
+    // The traces with errors all have the weight 1, which does not show whether others were dropped.
+    let (_, message) = count_spans(&client, "{span.size = 7 && status = error}", old_ns).await?;
+    ensure!(message.contains("sampling rules"), "{message:?}");
+    let old_s = old_ns / 1_000_000_000;
+    let (start, end) = ((old_s - 60).to_string(), (old_s + 3600).to_string());
+    let entities = client.get_json("/api/v1/entities", &[("start", start.as_str()), ("end", &end)]).await?;
+    ensure!(entities["warnings"].to_string().contains("sampling rules"), "{entities}");
+
     // The head sampling rate for SDKs follows the rule file. It is 1 while a rule keeps all errors, because
     // an SDK decides before it knows whether a trace will fail.
     ensure!(head_sampling_rate(&client).await? == 1.0);

@@ -162,10 +162,12 @@ async fn single_process_counts_every_span_once_across_kills() -> Result<()> {
     tricord.client().export_traces(&request).await?;
     tricord.client().export_traces(&request).await?;
     wait_for_stable_counts(&tricord.client(), 70).await?;
+    let first_request = request;
 
     // Kill the process before, while and after its spans are counted.
     for round in 1..4 {
-        let request = purchase_traces(70 * round, 70);
+        // A gateway batches new spans with some that were counted several periods ago.
+        let request = [&first_request[..30], &purchase_traces(70 * round, 70)[..]].concat();
         tricord.client().export_traces(&request).await?;
         let client = tricord.client();
         match round {
@@ -199,6 +201,83 @@ async fn single_process_counts_every_span_once_across_kills() -> Result<()> {
     let trace = exemplars[0]["exemplars"][0]["labels"]["traceID"].as_str().context("no exemplar")?;
     client.get(&format!("/tempo/api/traces/{trace}"), &[]).await?.success()?;
     Ok(())
+}
+
+/// Uncounted spans would otherwise keep the WAL from being trimmed.
+#[tokio::test(flavor = "multi_thread")]
+async fn backlog_is_counted_after_span_metrics_are_disabled() -> Result<()> {
+    let mut tricord = SingleProcess::builder(BINARY).flags(["--shards=1"]).start().await?;
+    tricord.client().export_traces(&purchase_traces(0, 7)).await?;
+    tricord.kill().await?;
+    tricord.restart_with(&[SHORT_INTERVAL_FLAG, "--querier-span-metrics-enabled=false"]).await?;
+
+    let client = tricord.client();
+    eventually(TIMEOUT, || ensure_counts_match(&client, 7)).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn calls_without_a_counterpart_are_counted() -> Result<()> {
+    let tricord = SingleProcess::builder(BINARY).flags([SHORT_INTERVAL_FLAG]).start().await?;
+    let client = tricord.client();
+    let start_ns = now_ns() - 1800 * 1_000_000_000;
+    let span = |id: u64, parent: u64, kind: SpanKind| {
+        TestSpan::new(1_u32, id, "work", start_ns, start_ns + 1).with_parent(parent).with_kind(kind)
+    };
+    let call = |id| span(id, 1, SpanKind::Client).with_attributes(&[("server.address", "pay.internal")]);
+    let web = [call(2), call(3).with_error(true)];
+    let pay = [span(4, 2, SpanKind::Server), span(5, 9, SpanKind::Server)];
+    client.export_traces(&[resource("web", &web), resource("pay", &pay)]).await?;
+
+    for query in [
+        r#"traces_service_graph_request_total{client="web",server="pay"} == 2"#,
+        r#"traces_service_graph_request_failed_total{client="web",server="pay"} == 1"#,
+        r#"traces_service_graph_unpaired_spans_total{client="",server="pay"} == 1"#,
+    ] {
+        eventually(TIMEOUT, || client.value(query, None)).await?;
+    }
+
+    // Both calls count once, and not in the last ten minutes, in which their spans arrived.
+    let calls = json!([{"parent": "web", "child": "pay", "callCount": 2}]);
+    for (lookback_ms, expected) in [("3600000", calls), ("600000", json!([]))] {
+        let links = client.get_json("/jaeger/api/dependencies", &[("lookback", lookback_ms)]).await?;
+        ensure!(links["data"] == expected, "{lookback_ms}: {links}");
+    }
+
+    // These traces are in shards that have never seen a span of the callee.
+    let peers = [("server.address", "pay.internal"), ("peer.service", "pay")];
+    let lone_call = |trace: u32| {
+        let span = TestSpan::new(trace, 2_u64, "work", start_ns, start_ns + 1).with_kind(SpanKind::Client);
+        span.with_attributes(&[peers[trace as usize % 2]])
+    };
+    client.export_traces(&[resource("web", &Vec::from_iter((2..22).map(lone_call)))]).await?;
+    let query = r#"traces_service_graph_request_total{server="pay",connection_type=""} == 22"#;
+    eventually(TIMEOUT, || client.value(query, None)).await?;
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn map_names_a_callee_that_is_down_throughout_its_window() -> Result<()> {
+    let tricord = SingleProcess::builder(BINARY).flags([SHORT_INTERVAL_FLAG]).start().await?;
+    let client = tricord.client();
+    let now_s = now_ns() / 1_000_000_000;
+    let span = |trace: u32, age_s: u64, id: u64, kind: SpanKind| {
+        let start_ns = (now_s - age_s) * 1_000_000_000;
+        TestSpan::new(trace, id, "work", start_ns, start_ns + 1).with_parent(id - 1).with_kind(kind)
+    };
+    let call =
+        |trace, age_s| span(trace, age_s, 1, SpanKind::Client).with_attributes(&[("server.address", "lb")]);
+    let (web, pay) = ([call(1, 900), call(2, 5).with_error(true)], [span(1, 900, 2, SpanKind::Server)]);
+    client.export_traces(&[resource("web", &web), resource("pay", &pay)]).await?;
+
+    let (start, end) = ((now_s - 120).to_string(), (now_s + 120).to_string());
+    eventually(TIMEOUT, || async {
+        let map = client.api("/api/v1/service_map", &[("start", &start), ("end", &end)]).await?;
+        let edge = &map["edges"][0];
+        let found = json!([edge["server"]["service"], edge["requests"], edge["errors"], map["edges"][1]]);
+        ensure!(found == json!(["pay", 1, 1, null]), "{map}");
+        Ok(())
+    })
+    .await
 }
 
 /// An idle series stops getting samples after a while. When calls resume, `increase()` must include the first

@@ -13,7 +13,7 @@ use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess};
 use crate::BINARY;
 
 /// The reason for each deliberate difference from Tempo, with the IDs of the affected cases.
-const DELIBERATE_DIFFERENCES: [(&str, &[&str]); 21] = [
+const DELIBERATE_DIFFERENCES: [(&str, &[&str]); 22] = [
     ("queries may use attributes of the parent span", &["type-errors-042", "type-errors-043"]),
     ("event times can be compared with any other duration", &["intrinsics-event-018", "arithmetic-076"]),
     (
@@ -33,6 +33,16 @@ const DELIBERATE_DIFFERENCES: [(&str, &[&str]); 21] = [
     (
         "siblings are numbered by start time, not by arrival order",
         &["nested-set-008", "nested-set-015", "nested-set-016", "drilldown-017"],
+    ),
+    (
+        "a server span is the child of the client span whose ID it shares, as in Tempo's lookups, and not its sibling",
+        &[
+            "intrinsics-span-044",
+            "structural-040",
+            "structural-not-016",
+            "structural-not-032",
+            "structural-not-040",
+        ],
     ),
     ("the quantile covers all twelve values, not eleven", &["metrics-quantile-010"]),
     ("2^53 + 1 is greater than 2^53", &["metrics-histogram-009"]),

@@ -8,6 +8,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use tricord_model::Tenant;
 use tricord_wire::proto::metadata as pb;
 use tricord_wire::{Error, ErrorKind};
 
@@ -62,8 +63,13 @@ impl ScraperLeases {
         })
     }
 
+    /// Counts the live leases, without those for publishing pushed groups, which name an archive as their tenant.
+    pub(crate) fn count_scrapers(&self, now: Instant) -> usize {
+        self.live(now).filter(|scraper| Tenant::owner_in(&scraper.tenant) == scraper.tenant).count()
+    }
+
     /// Returns the scrapers whose leases have not expired.
-    pub(crate) fn live(&self, now: Instant) -> impl Iterator<Item = &pb::ScraperLease> {
+    fn live(&self, now: Instant) -> impl Iterator<Item = &pb::ScraperLease> {
         self.leases.values().filter(move |(_, expiry)| *expiry > now).map(|(scraper, _)| scraper)
     }
 }

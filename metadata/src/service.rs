@@ -10,12 +10,15 @@ mod handlers;
 mod identify;
 mod map_history;
 mod members;
+mod nodes;
 mod records;
 mod replication;
 mod requests;
 mod rules;
+mod status;
 mod superseded;
 mod tenant_deletion;
+mod tenant_settings;
 mod unused_cluster;
 mod watch;
 
@@ -294,7 +297,7 @@ impl MetadataMember {
         let status = group.leader_status();
         let state = self.state();
         self.metrics.update(&status, &state);
-        self.metrics.scrapers.set(self.scraper_leases.lock().live(Instant::now()).count() as i64);
+        self.metrics.scrapers.set(self.scraper_leases.lock().count_scrapers(Instant::now()) as i64);
 
         let leader = if status.has_leader { status.leader } else { 0 };
         if self.logged_leader.swap(leader, Ordering::Relaxed) != leader {

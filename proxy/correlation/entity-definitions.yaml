@@ -139,6 +139,9 @@ rollouts:
     reasons: [ScalingReplicaSet]
     message: '^Scaled up replica set \S+ (from 0 to \d+|to \d+( from 0)?)$'
 
+# Applications send some other names that start with system_, such as Micrometer's system_cpu_usage.
+host_metrics: [node_, windows_, system_cpu_load_average, system_cpu_time, system_cpu_utilization, system_memory_, system_filesystem_, cpu_usage_idle, host_cpu_]
+
 reloads:
   - traefik_config_reloads_total
   - nginx_ingress_controller_config_last_reload_successful_timestamp_seconds
@@ -548,7 +551,10 @@ metrics:
   - &host_disk
     title: disk utilization
     names: [node_filesystem_avail_bytes]
-    query: 1 - $metric{fstype!~"tmpfs|ramfs|squashfs|erofs|iso9660|overlay", $filter} / node_filesystem_size_bytes{$filter}
+    # As in df, reserved blocks are neither used nor available.
+    query: >-
+      1 - $metric{fstype!~"tmpfs|ramfs|squashfs|erofs|iso9660|overlay", $filter}
+      / (node_filesystem_size_bytes{$filter} - node_filesystem_free_bytes{$filter} + $metric{$filter} or node_filesystem_size_bytes{$filter})
     entity: host
     role: usage
     unit: ratio
@@ -557,12 +563,11 @@ metrics:
     next_step: free disk space on $name
   - <<: *host_disk
     names: [system_filesystem_usage_bytes]
-    # Reserved blocks count as used, as with node_exporter.
     query: >-
       1 - sum by ($resource, mountpoint, system_filesystem_mountpoint) (
       $metric{state="free", type!~"tmpfs|ramfs|squashfs|erofs|iso9660|overlay|devfs|CDFS|UDF", $filter}
       or $metric{system_filesystem_state="free", system_filesystem_type!~"tmpfs|ramfs|squashfs|erofs|iso9660|overlay|devfs|CDFS|UDF", $filter})
-      / sum by ($resource, mountpoint, system_filesystem_mountpoint) ($metric{$filter})
+      / sum by ($resource, mountpoint, system_filesystem_mountpoint) ($metric{state!="reserved", system_filesystem_state!="reserved", $filter})
   - &host_waiting
     title: share of time in which the disk is busy
     names: [node_disk_io_time_seconds_total, system_disk_io_time_seconds_total]

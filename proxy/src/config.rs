@@ -176,6 +176,11 @@ impl Config {
                 )
             })
             .map_err(|reason| Error::BadData(format!("setting {reason}")))?;
+        for rule in retention.log_rules() {
+            let invalid =
+                |reason| Error::BadData(format!("setting retention_logs, {}: {reason}", rule.selector));
+            tricord_logql::certain::parse_rule(&rule.selector).map_err(invalid)?;
+        }
         Ok(EngineSettings {
             max_concurrent_queries: self.max_concurrent_queries,
             max_queued_queries: self.max_queued_queries,

@@ -16,6 +16,8 @@ use bytes::Bytes;
 use futures::Stream;
 use prost::Message;
 use tokio::sync::mpsc;
+use tricord_model::downsampling::{RESOLUTION_NOTICE, format_interval};
+use tricord_model::time_units::HOUR_MS;
 use tricord_model::{Labels, SeriesPoints, with_regex_budget};
 use tricord_proxy_engine::resources::QueryResources;
 use tricord_proxy_engine::series_reader::SeriesReader;
@@ -33,6 +35,8 @@ const MAX_REQUEST_BYTES: usize = 4 << 20;
 const MAX_QUERIES: usize = 256;
 /// Maximum number of frame batches that are buffered for a slow client.
 const MAX_QUEUED_BATCHES: usize = 1;
+/// The shortest `after` that a downsampling rule can have.
+const MIN_DOWNSAMPLED_AGE_MS: i64 = HOUR_MS;
 
 /// The response type that was negotiated with the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -148,21 +152,33 @@ impl RemoteReadSession {
         Ok(Some((query_index, series)))
     }
 
+    /// Returns a warning if the queries so far have read downsampled data.
+    fn warning(&self) -> Option<String> {
+        let resolution_ms = self.reader.resolution_ms;
+        (resolution_ms > 0).then(|| format!("{RESOLUTION_NOTICE} {}", format_interval(resolution_ms)))
+    }
+
     fn record_outcome(&self, result: Result<(), &Error>) {
         let outcome = result.map_or_else(|error| error.kind().as_str(), |()| "ok");
         self.proxy.record_query("read", outcome, self.started);
     }
 }
 
-/// Runs a request with the response type `SAMPLES` and returns the body as one Snappy block.
+/// Runs a request with the response type `SAMPLES` and returns the body as one Snappy block, and a warning.
 ///
 /// # Errors
 /// Fails like any other query, and with [`Error::Unavailable`] if a shard has no live replica.
-pub(crate) async fn samples_body(proxy: &Proxy, request: ReadRequest) -> Result<Body, Error> {
+pub(crate) async fn samples_body(
+    proxy: &Proxy,
+    request: ReadRequest,
+) -> Result<(Body, Option<String>), Error> {
     let mut session = RemoteReadSession::start(proxy, request).await?;
     let result = encode_all_samples(&mut session).await;
     session.record_outcome(result.as_ref().map(|_| ()));
-    response_body::build_body(response_body::bytes_writer(result?), session.reader.resources)
+
+    let warning = session.warning();
+    let body = response_body::build_body(response_body::bytes_writer(result?), session.reader.resources)?;
+    Ok((body, warning))
 }
 
 async fn encode_all_samples(session: &mut RemoteReadSession) -> Result<Vec<u8>, Error> {
@@ -189,15 +205,43 @@ async fn encode_all_samples(session: &mut RemoteReadSession) -> Result<Vec<u8>, 
     Ok(compressed)
 }
 
-/// Runs a request with the response type `STREAMED_XOR_CHUNKS` and returns the body as a stream.
+/// Returns the longest downsampling interval of the queries after the first, or 0. The warning header precedes their
+/// results, which may not fit into memory together, so those that are old enough run an additional time.
+async fn probe_later_resolution(proxy: &Proxy, request: &ReadRequest) -> Result<i64, Error> {
+    let raw_from_ms = tricord_runtime::now_ms() - MIN_DOWNSAMPLED_AGE_MS;
+    let mut selections: Vec<ReadSelection> = request.selections.iter().skip(1).cloned().collect();
+    selections.retain(|selection| !selection.series_only && selection.query.start_ms < raw_from_ms);
+    if selections.is_empty() {
+        return Ok(0);
+    }
+
+    let probe = ReadRequest {
+        tenants: request.tenants.clone(),
+        selections,
+        format: request.format,
+        clusters: request.clusters.clone(),
+    };
+    let mut session = RemoteReadSession::start(proxy, probe).await?;
+    loop {
+        let result = session.read_next_query().await;
+        if result.inspect_err(|error| session.record_outcome(Err(error)))?.is_none() {
+            return Ok(session.reader.resolution_ms);
+        }
+    }
+}
+
+/// Runs a request with the response type `STREAMED_XOR_CHUNKS` and returns the body as a stream, and a warning.
 ///
 /// # Errors
-/// Fails like [`samples_body`] if the first query fails. A later error aborts the stream.
+/// Fails like [`samples_body`] if a query fails before the stream starts. A later error aborts the stream.
 pub(crate) async fn stream_chunks(
     proxy: &Proxy,
     request: ReadRequest,
-) -> Result<impl Stream<Item = Result<Bytes, Error>> + use<>, Error> {
+) -> Result<(impl Stream<Item = Result<Bytes, Error>> + use<>, Option<String>), Error> {
+    let later_resolution_ms = probe_later_resolution(proxy, &request).await?;
     let mut session = RemoteReadSession::start(proxy, request).await?;
+    session.reader.resolution_ms = later_resolution_ms;
+
     let first = match session.read_next_query().await {
         Ok(first) => first,
         Err(error) => {
@@ -205,6 +249,8 @@ pub(crate) async fn stream_chunks(
             return Err(error);
         }
     };
+    let warning = session.warning();
+
     let (sender, receiver) = mpsc::channel(MAX_QUEUED_BATCHES);
     let sending = async move {
         let result = tokio::select! {
@@ -226,7 +272,7 @@ pub(crate) async fn stream_chunks(
         let _ = tokio::time::timeout(timeout, sender.send(Ok(Bytes::new()))).await;
     };
     tokio::spawn(guard_task(sending, proxy.metrics().panics.clone()));
-    Ok(receiver_stream(receiver))
+    Ok((receiver_stream(receiver), warning))
 }
 
 fn client_disconnected() -> Error {

@@ -240,7 +240,9 @@ impl Proxy {
         })
     }
 
-    pub(crate) fn control_plane(&self) -> &Arc<ControlPlane> {
+    /// Returns the control plane of agents.
+    #[must_use]
+    pub fn control_plane(&self) -> &Arc<ControlPlane> {
         &self.0.control_plane
     }
 

@@ -17,7 +17,7 @@ use crate::error::Error;
 use crate::execution::ExecutorLimits;
 use crate::expiry::ExpirySettings;
 use crate::write::WriteLimits;
-use tricord_storage::logs::parse_retention_selector;
+use tricord_logql::certain;
 use tricord_storage::{ExpiryTarget, FsyncMode, StoreConfig};
 
 /// A shorter lease would expire between two responses from a busy follower.
@@ -229,12 +229,21 @@ impl Config {
         let retention = RetentionPolicy::from_settings(self.retention, &self.retention_classes)
             .map_err(|error| Error::Config(error.0))?;
         for LogRetention { selector, .. } in retention.log_rules() {
-            parse_retention_selector(selector)
+            certain::parse_rule(selector)
                 .map_err(|reason| Error::Config(format!("retention_logs, {selector}: {reason}")))?;
         }
+
+        let parse_downsampling_selector = |selector: &str| {
+            let matchers = parse_selector(selector).map_err(|error| error.to_string())?;
+            matchers
+                .iter()
+                .try_for_each(|matcher| certain::check_label(&matcher.name))
+                .map_err(|error| error.0)?;
+            Ok::<_, String>(matchers)
+        };
         retention
             .with_previous_classes(self.previous_classes.clone())
-            .with_downsampling(&self.retention_classes.downsampling, parse_selector)
+            .with_downsampling(&self.retention_classes.downsampling, parse_downsampling_selector)
             .map_err(|error| Error::Config(error.0))
     }
 

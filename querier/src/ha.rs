@@ -1,10 +1,11 @@
 //! The coordinator of HA pairs: keeps the elections of each HA cluster whose shard has this node as primary.
 //!
-//! Elections are not replicated. Ingesters send their copy with each claim, which restores an election on a
-//! new primary, and a file in the data directory restores it after a restart of all processes.
+//! Elections are not in the WAL, but their copies merge in any order. Ingesters send their copy with each claim,
+//! `replication` keeps one on each replica of the shard, and every node saves its copies in a file.
 
 mod election;
 mod groups;
+mod replication;
 
 use std::collections::BTreeMap;
 use std::io;
@@ -18,11 +19,12 @@ use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 use serde::{Deserialize, Serialize};
 use tokio::sync::Notify;
-use tricord_model::Tenant;
+use tricord_model::{Epoch, ShardId, Tenant};
 use tricord_runtime::{LogLimiter, Metrics as Registry, Shutdown, blocking, sleep_aligned};
 use tricord_wire::proto::datanode as pb;
 use tricord_wire::{Error, ErrorKind};
 
+use crate::replica::ReplicaManager;
 use election::{ClaimOutcome, Grants, OwnerChange};
 use groups::{Claim, ClaimDecision, MAIN_GROUP, SavedGroup, TargetGroups};
 
@@ -42,6 +44,7 @@ const METRIC_TTL_MS: i64 = 2 * 60_000;
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 type MetricLabels = Vec<(String, String)>;
+type RecoveredEpoch = Arc<tokio::sync::Mutex<Option<Epoch>>>;
 
 #[derive(Default)]
 struct ElectionEntry {
@@ -49,6 +52,32 @@ struct ElectionEntry {
     last_claim_ms: i64,
     /// The labels under which the elected replica is currently reported.
     metric_labels: Option<MetricLabels>,
+    /// Whether this node has decided a claim since it last copied the entry to the followers.
+    has_uncopied_claims: bool,
+}
+
+impl ElectionEntry {
+    fn to_saved(&self, (tenant, cluster): &(Tenant, String)) -> SavedElection {
+        SavedElection {
+            tenant: tenant.clone(),
+            cluster: cluster.clone(),
+            last_claim_ms: self.last_claim_ms,
+            grants: self.groups.grants(MAIN_GROUP),
+            groups: self.groups.to_saved(),
+        }
+    }
+
+    /// Merges the grants of a copy. Unless the copy is older, up to `max_targets` of its targets replace the entry's.
+    fn merge(&mut self, saved: SavedElection, max_targets: usize) {
+        let is_older = saved.last_claim_ms < self.last_claim_ms;
+        if !is_older {
+            self.last_claim_ms = saved.last_claim_ms;
+            self.groups.clear_targets();
+        }
+
+        self.groups.merge(MAIN_GROUP, saved.grants);
+        self.groups.restore(saved.groups, saved.last_claim_ms, if is_older { 0 } else { max_targets });
+    }
 }
 
 #[derive(Default)]
@@ -92,7 +121,7 @@ impl TenantCounts {
     }
 }
 
-/// An element of the JSON array in the file.
+/// An element of the JSON array in the file, and in the messages between replicas.
 #[derive(Serialize, Deserialize)]
 struct SavedElection {
     tenant: Tenant,
@@ -109,6 +138,9 @@ pub(crate) struct HaCoordinator {
     table: Mutex<ElectionTable>,
     /// The lock serializes saves. Acquire it before `table`.
     path: Mutex<PathBuf>,
+    /// The epoch in which each shard's elections were last read from its other replicas. Claims wait for the
+    /// inner lock during that read.
+    recovered_epochs: Mutex<BTreeMap<ShardId, RecoveredEpoch>>,
     owner_changed: Notify,
     elected: Family<MetricLabels, Gauge>,
     failovers: Counter,
@@ -129,16 +161,15 @@ impl HaCoordinator {
 
         let mut table = ElectionTable::default();
         for saved in saved.into_iter().take(MAX_CLUSTERS) {
-            let entry = table.entries.entry((saved.tenant, saved.cluster)).or_default();
-            entry.groups.merge(MAIN_GROUP, saved.grants);
-            entry.groups.restore(saved.groups, saved.last_claim_ms);
-            entry.last_claim_ms = saved.last_claim_ms;
+            let key = (saved.tenant.clone(), saved.cluster.clone());
+            table.entries.entry(key).or_default().merge(saved, MAX_TARGETS);
         }
         table.recount();
 
         Self {
             table: Mutex::new(table),
             path: Mutex::new(path),
+            recovered_epochs: Mutex::default(),
             owner_changed: Notify::new(),
             elected: registry.family(
                 "tricord_querier_ha_elected_replica",
@@ -174,6 +205,7 @@ impl HaCoordinator {
         table.has_unsaved_changes = true;
         let entry = table.entries.entry(key.clone()).or_default();
         entry.last_claim_ms = now_ms;
+        entry.has_uncopied_claims = true;
         entry.groups.merge(MAIN_GROUP, grants_from_proto(request.known.unwrap_or_default()));
         for (group, election) in request.known_groups {
             entry.groups.merge(group, grants_from_proto(election));
@@ -209,7 +241,7 @@ impl HaCoordinator {
         })
     }
 
-    /// Logs failovers and exceeded limits, and triggers a save after a change of owner.
+    /// Logs failovers and exceeded limits, and triggers a save and a copy after a change of owner.
     fn report_decision(&self, tenant: &str, cluster: &str, replica: &str, decision: &ClaimDecision) {
         for (group, outcome) in &decision.outcomes {
             match outcome {
@@ -253,8 +285,8 @@ impl HaCoordinator {
         }
     }
 
-    /// Expires and saves elections periodically and after each change of owner, until shutdown.
-    pub(crate) async fn run(self: Arc<Self>, shutdown: Shutdown) {
+    /// Expires, saves and copies elections periodically and after each change of owner, until shutdown.
+    pub(crate) async fn run(self: Arc<Self>, replicas: Arc<ReplicaManager>, shutdown: Shutdown) {
         loop {
             let extra_intervals = self.table.lock().target_counts.total / TARGETS_PER_SAVE_INTERVAL;
             let interval = SAVE_INTERVAL * (1 + extra_intervals as u32);
@@ -269,6 +301,7 @@ impl HaCoordinator {
                 coordinator.save();
             })
             .await;
+            self.copy_to_followers(&replicas).await;
         }
     }
 
@@ -317,17 +350,8 @@ impl HaCoordinator {
             return;
         }
 
-        let saved: Vec<SavedElection> = table
-            .entries
-            .iter()
-            .map(|((tenant, cluster), entry)| SavedElection {
-                tenant: tenant.clone(),
-                cluster: cluster.clone(),
-                last_claim_ms: entry.last_claim_ms,
-                grants: entry.groups.grants(MAIN_GROUP),
-                groups: entry.groups.to_saved(),
-            })
-            .collect();
+        let saved: Vec<SavedElection> =
+            table.entries.iter().map(|(key, entry)| entry.to_saved(key)).collect();
         drop(table);
 
         let json = serde_json::to_vec(&saved).map_err(io::Error::from);

@@ -38,6 +38,7 @@ pub(crate) struct QuerierMetrics {
     pub(crate) partial_bytes: Histogram,
     pub(crate) maintenance_failures: Counter,
     pub(crate) spans_over_limit: Counter,
+    pub(crate) dropped_span_metrics: Counter,
     sampled_traces: Family<MetricLabels, Counter>,
     sampled_bytes: Family<MetricLabels, Counter>,
     replication_messages: Family<MetricLabels, Counter>,
@@ -118,6 +119,10 @@ impl QuerierMetrics {
                 "tricord_querier_sampled_trace_bytes",
                 "Received span bytes of the traces evaluated by sampling rules, by rule and whether \
                  they were kept",
+            ),
+            dropped_span_metrics: metrics.counter(
+                "tricord_querier_span_metrics_dropped_batches",
+                "Batches of span metrics that were dropped, because their shard was unavailable and the backlog was full",
             ),
             spans_over_limit: metrics.counter(
                 "tricord_querier_span_metrics_over_limit",

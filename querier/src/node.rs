@@ -137,7 +137,6 @@ pub async fn start_with_gate(
     // requests.
     let background_shutdown = Shutdown::new();
     let ha = Arc::new(HaCoordinator::open(&dir, &deps.metrics));
-    tokio::spawn(ha.clone().run(background_shutdown.clone()));
 
     let cold_bucket = match deps.cold_storage {
         Some(location) => Some(
@@ -170,6 +169,7 @@ pub async fn start_with_gate(
         metrics: metrics.clone(),
         shutdown: background_shutdown.clone(),
     });
+    tokio::spawn(ha.clone().run(replicas.clone(), background_shutdown.clone()));
     let mirror = StoreMirror::new(deps.cluster.clone(), dir.clone(), replicas.followed_version());
     let mirrored_version = Arc::clone(&mirror.mirrored_version);
     tokio::spawn(mirror.run(deps.is_single_process, background_shutdown.clone()));
@@ -242,17 +242,15 @@ pub async fn start_with_gate(
     if !config.checksum_interval.is_zero() {
         tokio::spawn(replicas.clone().compare_checksums(config.checksum_interval.into()));
     }
-    if config.span_metrics.enabled {
-        let cluster = deps.cluster.clone();
-        let settings = config.span_metrics.clone();
-        tokio::spawn(span_metrics::run(
-            service.clone(),
-            cluster,
-            settings,
-            config.max_concurrent_writes,
-            background_shutdown.clone(),
-        ));
-    }
+
+    // This also runs if span metrics are disabled, because spans from before then stay in the WAL until counted.
+    tokio::spawn(span_metrics::run(
+        service.clone(),
+        deps.cluster.clone(),
+        config.span_metrics.clone(),
+        config.max_concurrent_writes,
+        background_shutdown.clone(),
+    ));
 
     let purge_reports = PurgeReports::default();
     let purger = TenantPurger {
@@ -348,6 +346,7 @@ impl Querier {
     /// # Errors
     /// Returns [`Error::Storage`] if the flush fails. Acknowledged writes are still in the WAL.
     pub async fn stop(self) -> Result<(), Error> {
+        self.service.ha.copy_to_followers(&self.replicas).await;
         // Accept writes during the handover, so that no write is delayed by more than the change of primary.
         self.replicas.hand_over().await;
         self.draining.store(true, Ordering::Relaxed);

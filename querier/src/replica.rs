@@ -14,6 +14,7 @@ mod handle;
 mod heartbeat;
 mod incoming_snapshot;
 mod joiner_copies;
+mod map_file;
 mod min_map_version;
 mod propose;
 mod read_lease;
@@ -40,17 +41,20 @@ use tricord_model::{Epoch, NodeId, Seq, ShardId};
 use tricord_replication::{
     HeartbeatReceiver, ReplicaAction, ReplicaRole, ReplicationTiming, ShardStateMachine,
 };
+use tricord_routing::short_cluster_id;
 use tricord_runtime::{ByteThrottle, LogLimiter, Shutdown};
 use tricord_wire::{Error, ErrorKind};
 
 pub(crate) use handle::{AckPosition, ReplicaHandle};
-pub(crate) use recovery_state::{RecoveryClaim, read_map};
+pub(crate) use map_file::read_map;
+pub(crate) use recovery_state::RecoveryClaim;
 pub(crate) use tenants::TenantSeriesCache;
 
 use crate::metrics::QuerierMetrics;
 use crate::series_guard::SeriesGuard;
 use handle::ReplicaState;
 use joiner_copies::PeerPosition;
+use map_file::MapFile;
 use min_map_version::MinMapVersion;
 use send::PeerState;
 use tricord_storage::{self as storage, Store};
@@ -62,6 +66,7 @@ pub(crate) struct ReplicaManager {
     pub(crate) store: Arc<Store>,
     pub(crate) series_guard: Arc<SeriesGuard>,
     pub(crate) cluster: ClusterHandle,
+    map_file: MapFile,
     min_map_version: MinMapVersion,
     recovery_claim: RecoveryClaim,
     /// Cached series counts per tenant, reported in heartbeats.
@@ -125,12 +130,14 @@ impl ReplicaManager {
     /// Creates replicas for the shards in the store and starts following the shard map. Must be called within
     /// a Tokio runtime.
     pub(crate) fn start(deps: ReplicaDeps) -> Arc<Self> {
+        let map_file = MapFile::open(deps.dir.clone(), &deps.cluster_id);
         let replicas = Arc::new(Self {
             node: deps.node,
             cluster_id: deps.cluster_id,
             store: deps.store,
             series_guard: deps.series_guard,
             cluster: deps.cluster,
+            map_file,
             min_map_version: MinMapVersion::open(&deps.dir),
             recovery_claim: RecoveryClaim::default(),
             timing: deps.timing,
@@ -162,7 +169,7 @@ impl ReplicaManager {
         tokio::spawn(replicas.clone().follow_map());
         tokio::spawn(replicas.clone().run_ticker());
         tokio::spawn(replicas.clone().resync_corrupt_replicas());
-        tokio::spawn(replicas.clone().persist_maps(deps.dir));
+        tokio::spawn(replicas.clone().persist_maps());
         replicas
     }
 
@@ -239,7 +246,11 @@ impl ReplicaManager {
     /// clusters, and detects outdated addresses.
     pub(crate) fn check_recipient(&self, cluster_id: &str, to_node: u64) -> Result<(), Error> {
         if cluster_id != self.cluster_id {
-            let message = format!("this node belongs to cluster {}, not {cluster_id}", self.cluster_id);
+            let message = format!(
+                "this node belongs to cluster {}, not {}",
+                short_cluster_id(&self.cluster_id),
+                short_cluster_id(cluster_id)
+            );
             return Err(Error::new(ErrorKind::Invalid, message));
         }
         if to_node != 0 && to_node != self.node.0 {

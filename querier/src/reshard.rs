@@ -35,8 +35,8 @@ const COLD_CACHE_BYTES: u64 = 64 << 20;
 /// The temporary files have the data of all tenants, so only their owner may read them.
 const DIR_MODE: u32 = 0o700;
 
-const DOWNSAMPLED_NOTICE: &str = "downsampled gauges lose the count and sum of their dropped samples, so \
-     avg_over_time, sum_over_time and count_over_time use only the kept samples";
+const DOWNSAMPLED_NOTICE: &str = "downsampled gauges and counters lose the count, sum and resets of their dropped \
+     samples, so avg_over_time, sum_over_time, count_over_time, rate and increase use only the kept samples";
 const SAMPLED_NOTICE: &str = "sampled traces lose their weights and the counts of dropped spans, so TraceQL \
      metrics and SQL count only the kept traces; span metrics stay exact";
 
@@ -55,7 +55,7 @@ pub struct StoreResharder {
 
 impl StoreResharder {
     /// Creates a resharder that replaces the directory `dir`, and removes it when it is dropped. Unless
-    /// `allows_approximation` is set, it fails at the first downsampled series.
+    /// `allows_approximation` is set, it fails at the first series that would lose its sums.
     ///
     /// # Errors
     /// [`Error`] if the directory cannot be created, or another process uses it.

@@ -78,9 +78,24 @@ impl DataNode for QuerierService {
         request: pb::ClaimSamplesRequest,
     ) -> Result<pb::ClaimSamplesResponse, Error> {
         self.replicas.check_recipient(&request.cluster_id, 0)?;
-        self.writer.check_primary(ShardId(request.shard), Epoch(request.epoch))?;
+        let shard = ShardId(request.shard);
+        self.writer.check_primary(shard, Epoch(request.epoch))?;
+        self.ha.recover(&self.replicas, shard).await;
+
+        // Check again, because the primary may have changed during the recovery.
+        self.writer.check_primary(shard, Epoch(request.epoch))?;
         self.replicas.check_not_deleted(&Tenant::new(&request.tenant)?)?;
         self.ha.claim(request, now_ms())
+    }
+
+    async fn sync_elections(
+        &self,
+        request: pb::SyncElectionsRequest,
+    ) -> Result<pb::SyncElectionsResponse, Error> {
+        self.replicas.check_recipient(&request.cluster_id, 0)?;
+        let ha = self.ha.clone();
+        let replicas = self.replicas.clone();
+        blocking(move || ha.handle_sync(&replicas, &request)).await
     }
 
     async fn sync_agents(&self, request: pb::SyncAgentsRequest) -> Result<pb::SyncAgentsResponse, Error> {
@@ -165,8 +180,12 @@ impl DataNode for QuerierService {
         let replicas = self.replicas.clone();
         let for_restore = request.restore;
         let expiry_shard = request.expiry_shard.map(ShardId);
+        let tenants_after = request.tenants_after.clone();
         let mut status = blocking(move || {
             let mut status = node_status(&replicas);
+            if let Some(after) = tenants_after {
+                status.tenants = replicas.list_tenants(&after);
+            }
             if for_restore {
                 replicas.add_restore_status(&mut status);
             }

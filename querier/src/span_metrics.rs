@@ -15,8 +15,8 @@ use tokio::time::Instant;
 use tricord_metadata_client::{ClusterHandle, WriteCommand};
 use tricord_model::{Epoch, Seq, ShardId};
 use tricord_querier_span_metrics::{
-    CounterConfig, PendingPeriod, PeriodOutbox, SpanCounter, SpanMetricsConfig, TARGET_GROUP_BYTES,
-    TenantMessage, remove_scopes,
+    CounterConfig, PendingPeriod, PeriodOutbox, ServiceDirectory, SpanCounter, SpanMetricsConfig,
+    TARGET_GROUP_BYTES, TenantMessage, remove_scopes,
 };
 use tricord_replication::ReplicaRole;
 use tricord_runtime::{LogLimiter, Shutdown, blocking};
@@ -26,6 +26,7 @@ use xxhash_rust::xxh3::Xxh3;
 
 use crate::replica::{ReplicaHandle, ReplicaManager};
 use crate::service::QuerierService;
+use crate::write::SpanPeriodEnd;
 
 /// Interval between reads of new spans. Frequent reads keep each batch small.
 const READ_INTERVAL: Duration = Duration::from_secs(1);
@@ -33,7 +34,9 @@ const READ_INTERVAL: Duration = Duration::from_secs(1);
 const MAX_READ_BYTES: u64 = 16 << 20;
 /// Timeout for writing the counts. Failed writes are retried in the next iteration.
 const SEND_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum number of undelivered periods per shard. At this limit, the current period is extended.
+/// Failed writes count as an outage after this time, which exceeds that of a failover. Only an outage drops counts.
+const MIN_OUTAGE: Duration = Duration::from_secs(60);
+/// Maximum number of undelivered periods per shard. At this limit, further periods wait in the WAL.
 const MAX_PENDING_PERIODS: usize = 4;
 /// The span metrics of all nodes together may use a node's `max_concurrent_writes` divided by this value.
 const CONCURRENCY_DIVISOR: usize = 16;
@@ -44,6 +47,8 @@ struct SourceShard {
     /// The replica's tenure as primary when counting started. If the tenure changes, this state is dropped.
     tenure: u64,
     counter: SpanCounter,
+    /// The last period end when counting started. An earlier primary may have delivered the periods up to it.
+    inherited_seq: Seq,
     /// The last entry that was counted.
     read_seq: Seq,
     /// The counts of all periods that end at or before this entry have been delivered.
@@ -57,8 +62,11 @@ struct SourceShard {
 struct SpanMetricsGenerator {
     counter_config: Arc<CounterConfig>,
     sources: BTreeMap<ShardId, SourceShard>,
+    directory: ServiceDirectory,
     outbox: PeriodOutbox,
     overflow_log_limiter: LogLimiter,
+    /// The time since which every attempt to deliver the outbox has failed for some shard.
+    failing_since: Option<Instant>,
 }
 
 /// Generates span metrics for the shards for which this node is primary, until shutdown.
@@ -86,8 +94,10 @@ async fn run_generator(
     let mut generator = SpanMetricsGenerator {
         counter_config: Arc::new(CounterConfig::new(&config)),
         sources: BTreeMap::new(),
+        directory: ServiceDirectory::default(),
         outbox: PeriodOutbox::new(&config),
         overflow_log_limiter: LogLimiter::new(Duration::from_secs(600)),
+        failing_since: None,
     };
 
     let started = Instant::now();
@@ -114,9 +124,10 @@ async fn run_generator(
 
         if ends_period {
             period_start = now;
-            let replicas = Arc::clone(&service.replicas);
+            let shared_service = Arc::clone(&service);
             let periods;
-            (periods, generator) = blocking(move || (generator.periods_to_end(&replicas), generator)).await;
+            (periods, generator) =
+                blocking(move || (generator.periods_to_end(&shared_service), generator)).await;
             service.writer.end_span_periods(periods).await;
         }
 
@@ -126,26 +137,37 @@ async fn run_generator(
         generator = blocking(move || {
             generator.count_new_spans(&replicas);
             if ends_interval {
+                generator.directory.end_interval();
                 generator.outbox.begin_period();
             }
             generator
         })
         .await;
 
-        generator = generator.send(&cluster, max_concurrent_writes, ends_interval).await;
+        generator = generator.send(&service, &cluster, max_concurrent_writes, ends_interval).await;
         service.metrics.spans_over_limit.inc_by(generator.take_over_limit());
     }
 }
 
 impl SpanMetricsGenerator {
-    /// Returns the shards whose current period should end, each with its `delivered_seq`.
-    fn periods_to_end(&self, replicas: &ReplicaManager) -> Vec<(Arc<ReplicaHandle>, Seq)> {
-        let should_end = |source: &&SourceShard| {
-            source.pending_ends.len() < MAX_PENDING_PERIODS
-                && replicas.store.has_spans_to_count(source.handle.id)
+    /// Returns the period ends of the shards that have spans to count.
+    fn periods_to_end(&self, service: &QuerierService) -> Vec<SpanPeriodEnd> {
+        let store = &service.replicas.store;
+        let producer_count: usize = self.sources.values().map(|source| source.counter.producer_count()).sum();
+        let late_periods = service.writer.memory.spans.late_periods(producer_count);
+
+        let to_period_end = |source: &SourceShard| {
+            // Late periods keep the WAL from being trimmed, so only a shard that may have producers gets them.
+            let has_unread_periods = store.last_span_period_end(source.handle.id) > source.read_seq;
+            let may_have_producers = has_unread_periods || source.counter.producer_count() > 0;
+            SpanPeriodEnd {
+                handle: Arc::clone(&source.handle),
+                delivered_seq: source.delivered_seq,
+                late_periods: if may_have_producers { late_periods } else { 0 },
+            }
         };
-        let sources = self.sources.values().filter(should_end);
-        sources.map(|source| (Arc::clone(&source.handle), source.delivered_seq)).collect()
+        let sources = self.sources.values().filter(|source| store.has_spans_to_count(source.handle.id));
+        sources.map(to_period_end).collect()
     }
 
     /// Updates the set of source shards and counts their new spans.
@@ -173,11 +195,14 @@ impl SpanMetricsGenerator {
                 handle: Arc::clone(handle),
                 tenure: handle.acknowledged.borrow().tenure,
                 counter: SpanCounter::new(Arc::clone(&self.counter_config)),
+                inherited_seq: replicas.store.last_span_period_end(shard),
                 read_seq: Seq(0),
                 delivered_seq: replicas.store.span_metrics_delivered(shard),
                 pending_ends: BTreeMap::new(),
             });
-            if let Err(error) = source.count_new_spans(&replicas.store, &mut self.outbox.pending) {
+            if let Err(error) =
+                source.count_new_spans(&replicas.store, &mut self.directory, &mut self.outbox.pending)
+            {
                 tracing::warn!(shard = shard.0, %error, "cannot read spans for span metrics");
             }
         }
@@ -201,6 +226,7 @@ impl SpanMetricsGenerator {
     /// stay in the outbox for the next call.
     async fn send(
         mut self,
+        service: &QuerierService,
         cluster: &ClusterHandle,
         max_concurrent_writes: usize,
         includes_idle: bool,
@@ -213,7 +239,7 @@ impl SpanMetricsGenerator {
 
         self.outbox.retain_active_tenants(|tenant| cluster.map().check_not_deleted(tenant).is_ok());
 
-        let mut sent = Vec::new();
+        let mut sent: Vec<(TenantMessage, BTreeSet<ShardId>)> = Vec::new();
         let mut tenants = self.outbox.tenants_to_send(includes_idle);
         while !tenants.is_empty() {
             let (generator, remaining, messages) = blocking(move || {
@@ -227,6 +253,29 @@ impl SpanMetricsGenerator {
 
             let writes = join_all(messages.into_iter().map(|message| send_message(cluster, message)));
             sent.extend(writes.await);
+        }
+
+        if includes_idle {
+            self.outbox.outage_shards = None;
+        }
+
+        // The shards share the WAL, so a backlog without a limit would fill the disk and stop all writes.
+        let failures: usize = sent.iter().map(|(_, failed)| failed.len()).sum();
+        self.failing_since = (failures > 0).then(|| self.failing_since.unwrap_or_else(Instant::now));
+        if self.failing_since.is_some_and(|since| since.elapsed() >= MIN_OUTAGE) {
+            // The outage is recorded while it lasts, so that queries of that time warn even if counts are dropped later.
+            let is_available = |shard: &ShardId| !sent.iter().any(|(_, failed)| failed.contains(shard));
+            self.outbox.outage_shards = Some(self.sources.keys().copied().filter(is_available).collect());
+
+            let replicas = Arc::clone(&service.replicas);
+            if blocking(move || replicas.store.is_span_backlog_full()).await {
+                tracing::warn!(
+                    batches = failures,
+                    "backlog is full; dropping span metrics for unavailable shards"
+                );
+                service.metrics.dropped_span_metrics.inc_by(failures as u64);
+                sent.iter_mut().for_each(|(_, failed)| failed.clear());
+            }
         }
 
         for (shard, end) in self.outbox.remove_delivered(&sent) {
@@ -271,25 +320,31 @@ impl SourceShard {
     fn count_new_spans(
         &mut self,
         store: &storage::Store,
+        directory: &mut ServiceDirectory,
         pending: &mut Vec<PendingPeriod>,
     ) -> Result<(), storage::Error> {
         let shard = self.handle.id;
-        loop {
+        while self.pending_ends.len() < MAX_PENDING_PERIODS {
             let entries = store.spans_to_count(shard, self.read_seq, MAX_READ_BYTES)?;
             if entries.is_empty() {
-                return Ok(());
+                break;
             }
 
             for (seq, entry) in entries {
+                if self.pending_ends.len() >= MAX_PENDING_PERIODS {
+                    break;
+                }
+
                 self.read_seq = seq;
                 match entry {
                     SpanEntry::Spans(tenant, spans) => self.counter.add(&tenant, &spans)?,
-                    SpanEntry::PeriodEnd { epoch, has_edge_scopes } => {
-                        self.end_period(seq, epoch, has_edge_scopes, pending)
+                    SpanEntry::PeriodEnd { epoch, has_edge_scopes, late_periods } => {
+                        self.end_period(seq, epoch, has_edge_scopes, late_periods, directory, pending)
                     }
                 }
             }
         }
+        Ok(())
     }
 
     /// Ends a period. A period that was already delivered is not sent again; it is counted only to rebuild
@@ -299,9 +354,16 @@ impl SourceShard {
         end: Seq,
         epoch: Epoch,
         has_edge_scopes: bool,
+        late_periods: u8,
+        directory: &mut ServiceDirectory,
         pending: &mut Vec<PendingPeriod>,
     ) {
-        let mut counts = self.counter.end_period();
+        // A service that the earlier primary did not know would move calls to a series whose shard does not
+        // recognize the period as a duplicate.
+        let mut empty_directory = ServiceDirectory::default();
+        let directory = if end <= self.inherited_seq { &mut empty_directory } else { directory };
+
+        let mut counts = self.counter.end_period(late_periods, directory);
         if end <= self.delivered_seq {
             return;
         }

@@ -117,6 +117,13 @@ impl DataNode for GateState {
         self.node()?.claim_samples(request).await
     }
 
+    async fn sync_elections(
+        &self,
+        request: pb::SyncElectionsRequest,
+    ) -> Result<pb::SyncElectionsResponse, Error> {
+        self.node()?.sync_elections(request).await
+    }
+
     async fn sync_agents(&self, request: pb::SyncAgentsRequest) -> Result<pb::SyncAgentsResponse, Error> {
         self.node()?.sync_agents(request).await
     }

@@ -1,36 +1,38 @@
 //! The write path on a shard's primary. A write is validated and appended to the WAL under the shard's
 //! `append_lock`, and is acknowledged when every in-sync replica has stored it.
+//!
+//! [`ShardWriter`] admits a request and chooses its thread, `job` appends it, and `outcome` waits for the replicas.
 
 mod background;
+mod delete;
 mod evict_idle;
 mod group_commit;
+mod job;
 mod outcome;
 mod restored;
 mod span_periods;
+mod stale_markers;
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::runtime::Handle;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
-use tricord_model::codec::Reader;
-use tricord_model::{BatchView, DeletionSpec, Epoch, Seq, ShardId, Tenant};
+use tricord_model::{BatchView, Epoch, ShardId, Tenant};
 use tricord_replication::{ShardStateMachine, WriteRejection};
-use tricord_runtime::{
-    BlockingPool, FairScheduler, MemoryReservation, Metrics as Registry, fair_scheduler, now_ms,
-};
+use tricord_runtime::{BlockingPool, FairScheduler, Metrics as Registry};
+use tricord_storage::WriteCounts;
 use tricord_wire::proto::datanode as pb;
 use tricord_wire::{Error, ErrorKind};
 
 use crate::memory_guard::MemoryGuard;
 use crate::metrics::QuerierMetrics;
-use crate::replica::{ReplicaHandle, ReplicaManager, shard_not_hosted};
+use crate::replica::{ReplicaManager, shard_not_hosted};
 use group_commit::GroupCommitQueue;
-use outcome::{AppendOutcome, PendingAppend, wait_for_acks};
-use tricord_storage::{
-    self as storage, SeriesLimits, SeriesQuota, Store, ValidatedBatch, WalEntry, WriteCounts,
-};
+use job::{WalWakeGuard, WriteJob};
+use outcome::{AppendOutcome, wait_for_acks};
+pub(crate) use span_periods::SpanPeriodEnd;
 
 /// Estimated memory use of an in-flight write, as a multiple of its encoded size.
 const BATCH_MEMORY_FACTOR: u64 = 3;
@@ -63,17 +65,6 @@ pub(crate) struct ShardWriter {
     write_timeout: Duration,
     metrics: QuerierMetrics,
     scheduler: FairScheduler,
-}
-
-/// An admitted request: the state that its per-shard appends share on a blocking thread.
-struct WriteJob {
-    replicas: Arc<ReplicaManager>,
-    tenant: Tenant,
-    restore: pb::RestoreKind,
-    /// The concurrency permit and memory reservation. They are held until all entries of the request are
-    /// durable.
-    admission: Arc<(OwnedSemaphorePermit, MemoryReservation)>,
-    runtime: Handle,
 }
 
 impl ShardWriter {
@@ -131,6 +122,8 @@ impl ShardWriter {
         let deadline = started + timeout;
         let run_inline = bytes <= MAX_INLINE_BYTES && self.replicas.store.is_replayed();
         let group = self.internal_group_commit.as_ref().filter(|_| run_inline && request.internal);
+        let may_read_disk =
+            restore != pb::RestoreKind::None || request.shards.iter().any(|part| part.continuation.is_some());
 
         let scheduler = self.scheduler.clone();
         let validate = move || -> Vec<AppendOutcome> {
@@ -145,7 +138,7 @@ impl ShardWriter {
             queue.run(started, shard_ids, move || wait_for_acks(validate(), deadline)).await?
         } else {
             let _write = self.scheduler.begin_write();
-            let is_short = run_inline && bytes <= MAX_NONBLOCKING_BYTES && restore == pb::RestoreKind::None;
+            let is_short = run_inline && bytes <= MAX_NONBLOCKING_BYTES && !may_read_disk;
             let parts = if is_short && shards.iter().all(|shard| self.is_uncontended(ShardId(*shard))) {
                 let _wake = WalWakeGuard(&self.replicas.store);
                 validate()
@@ -193,28 +186,6 @@ impl ShardWriter {
         handle.inspect_machine(|machine: &ShardStateMachine| {
             machine.check_writable(now_ms, epoch).map_err(|reason| rejection_error(shard, reason))
         })
-    }
-
-    /// Applies a deletion to each shard in the request. Each shard succeeds or fails independently.
-    pub(crate) async fn delete(&self, request: pb::DeleteRequest) -> Result<pb::WriteResponse, Error> {
-        let started = Instant::now();
-        self.replicas.check_recipient(&request.cluster_id, 0)?;
-        let invalid = |error: &dyn std::fmt::Display| Error::new(ErrorKind::Invalid, error.to_string());
-        let tenant = Tenant::from_internal_name(&request.tenant)?;
-        if request.deletion.len() > DeletionSpec::MAX_BYTES {
-            return Err(invalid(&format!("deletion exceeds the limit of {} bytes", DeletionSpec::MAX_BYTES)));
-        }
-        let deletion = DeletionSpec::decode(&mut Reader::new(&request.deletion));
-        let deletion =
-            deletion.map_err(|error| invalid(&format_args!("cannot decode the deletion: {error}")))?;
-        let shards: Vec<u32> = request.shards.iter().map(|target| target.shard).collect();
-        let job = self.admit(tenant, request.deletion.len() as u64)?;
-        let validate =
-            move || request.shards.into_iter().map(|target| job.start_delete(target, &deletion)).collect();
-
-        let deadline = started + self.effective_timeout(request.timeout_ms);
-        let parts = self.append_on_pool(false, validate).await;
-        Ok(self.build_response(shards, wait_for_acks(parts, deadline).await))
     }
 
     /// Runs `validate`, which appends each shard's part, on the pool, and then wakes the WAL writer.
@@ -291,202 +262,6 @@ impl ShardWriter {
                 pb::ShardWriteResult { shard, failure: Some(error.to_failure()), counts: None }
             }
         }
-    }
-}
-
-/// Wakes the WAL writer on drop, so that queued entries are written even if validation fails or panics.
-struct WalWakeGuard<'a>(&'a Store);
-
-impl Drop for WalWakeGuard<'_> {
-    fn drop(&mut self) {
-        self.0.wake_wal();
-    }
-}
-
-impl WriteJob {
-    /// Returns whether the write is delayed or rejected when memory is low. Internal writes are exempt, except
-    /// for archives, which can receive large copies.
-    fn is_throttled(&self, is_internal: bool) -> bool {
-        !is_internal || self.tenant.is_archive()
-    }
-
-    /// Returns whether a replica of the shard has no memory for more series of the tenant.
-    fn is_series_memory_full(&self, shard: ShardId) -> bool {
-        let has_replica =
-            |node| self.replicas.cluster.map().shard(shard).is_some_and(|config| config.has_replica(node));
-        self.replicas.series_guard.rejects(&self.tenant, has_replica)
-    }
-
-    /// Validates one shard's part and appends it.
-    fn start_write(&self, part: pb::ShardWrite, is_internal: bool) -> AppendOutcome {
-        fair_scheduler::maybe_yield();
-        self.try_start_write(part, is_internal).unwrap_or_else(AppendOutcome::Failed)
-    }
-
-    fn try_start_write(&self, part: pb::ShardWrite, is_internal: bool) -> Result<AppendOutcome, Error> {
-        let shard = ShardId(part.shard);
-        let epoch = Epoch(part.epoch);
-        if self.restore != pb::RestoreKind::None {
-            return self.start_restored_write(shard, epoch, &part.batch);
-        }
-
-        let handle = self.writable_replica(shard, epoch)?;
-        let mut batch = BatchView::read(&part.batch)
-            .map_err(|error| Error::new(ErrorKind::Invalid, format!("cannot decode the batch: {error}")))?;
-        batch.origins = &part.origins;
-
-        if !batch.logs.is_empty() {
-            self.replicas.check_logs_supported(&handle)?;
-        }
-        if !batch.profiles.is_empty() {
-            self.replicas.check_profiles_supported(&handle)?;
-        }
-
-        let store = &self.replicas.store;
-        let limits = SeriesLimits {
-            quota: part.series.map(|quota| SeriesQuota { allowed: quota.allowed, remaining: quota.left }),
-            is_memory_full: self.is_series_memory_full(shard),
-        };
-        // Samples that are too old or too far in the future are detected with the wall clock.
-        let validate =
-            || store.validate_with_limits(shard, &self.tenant, batch, limits, is_internal, now_ms());
-        self.append(&handle, epoch, validate)
-    }
-
-    /// Validates and appends a delete for one shard. Appends nothing if the shard has no matching data.
-    fn start_delete(&self, target: pb::ShardEpoch, deletion: &DeletionSpec) -> AppendOutcome {
-        let shard = ShardId(target.shard);
-        let epoch = Epoch(target.epoch);
-        let start = || {
-            let handle = self.writable_replica(shard, epoch)?;
-            if deletion.deletes_profiles {
-                self.replicas.check_profile_deletes_supported(&handle)?;
-            }
-            if deletion.log_query.is_some() {
-                self.replicas.check_logs_supported(&handle)?;
-            }
-
-            let store = &self.replicas.store;
-            if tricord_wire::agent_dictionary::is_archive(self.tenant.as_str()) {
-                background::check_clock(store, shard, deletion.end_ms)?;
-            }
-            if deletion.pin_query.is_some() {
-                self.replicas.check_sampling_supported(&handle)?;
-                return self.append(&handle, epoch, || store.validate_delete(shard, &self.tenant, deletion));
-            }
-
-            // Obsolete files may still have the spans of an expired or sampled trace. Archives have neither.
-            if deletion.is_erasure() && !self.tenant.is_archive() {
-                return self.append(&handle, epoch, || store.validate_delete(shard, &self.tenant, deletion));
-            }
-
-            // A write thread must not wait for cold storage, so uncached cold data counts as matching.
-            let reader = store.reader(&[shard], &self.tenant, i64::MIN).with_cold_reads(Some(Arc::default()));
-            let has_matching_series = deletion.is_whole_archive()
-                || match reader.has_matching_data(deletion) {
-                    Err(storage::Error::ColdReadDeferred) => true,
-                    found => found?,
-                };
-
-            // Check again, because another primary may have accepted writes during the lookup.
-            self.writable_replica(shard, epoch)?;
-            match has_matching_series {
-                true => self.append(&handle, epoch, || store.validate_delete(shard, &self.tenant, deletion)),
-                // The data may have been removed by a delete that is still replicating.
-                false => Ok(AppendOutcome::wait_for_last_entry(&handle, WriteCounts::default())),
-            }
-        };
-
-        start().unwrap_or_else(AppendOutcome::Failed)
-    }
-
-    /// Returns the shard's replica if it accepts writes in `epoch`.
-    fn writable_replica(&self, shard: ShardId, epoch: Epoch) -> Result<Arc<ReplicaHandle>, Error> {
-        let handle = self.replicas.shard(shard).ok_or_else(|| shard_not_hosted(shard))?;
-        self.check_writable(&handle, epoch)?;
-        if self.tenant.is_archive() {
-            self.replicas.check_archives_supported(&handle)?;
-        }
-        Ok(handle)
-    }
-
-    fn check_writable(&self, handle: &ReplicaHandle, epoch: Epoch) -> Result<(), Error> {
-        self.check_restore_state()?;
-        self.replicas.check_not_deleted(&self.tenant)?;
-        let now_ms = self.replicas.now_ms();
-        handle.inspect_machine(|machine: &ShardStateMachine| {
-            machine.check_writable(now_ms, epoch).map_err(|reason| rejection_error(handle.id, reason))
-        })
-    }
-
-    /// Validates an entry and appends it, both under the shard's `append_lock`.
-    fn append(
-        &self,
-        handle: &Arc<ReplicaHandle>,
-        epoch: Epoch,
-        validate: impl FnOnce() -> Result<ValidatedBatch, storage::Error>,
-    ) -> Result<AppendOutcome, Error> {
-        let replicas = &self.replicas;
-        let append_guard = handle.append_lock.lock();
-        // Check again, because the role may have changed while this thread waited. It cannot change while the
-        // lock is held.
-        self.check_writable(handle, epoch)?;
-
-        let validated = validate()?;
-        if validated.is_empty {
-            return Ok(match validated.counts.duplicates {
-                0 => AppendOutcome::Empty(validated.counts),
-                _ => AppendOutcome::wait_for_last_entry(handle, validated.counts),
-            });
-        }
-
-        let tenure = handle.acknowledged.borrow().tenure;
-        let payload = validated.payload;
-        let seq = replicas.with_state(handle, |state, now_ms| {
-            let position = state.machine.append(now_ms);
-            let entry = WalEntry { shard: handle.id, seq: position.seq, epoch: position.epoch, payload };
-            state.tail.push(entry.clone());
-            replicas.store.append_deferred(vec![entry], self.durability_callback(handle, position.seq));
-            position.seq
-        });
-        drop(append_guard);
-
-        Ok(AppendOutcome::Appended(PendingAppend {
-            handle: Arc::clone(handle),
-            seq,
-            tenure,
-            counts: validated.counts,
-        }))
-    }
-
-    /// Returns a callback that notifies the state machine when an entry is durable, even if the caller has
-    /// disconnected.
-    fn durability_callback(
-        &self,
-        handle: &Arc<ReplicaHandle>,
-        seq: Seq,
-    ) -> Box<dyn FnOnce(Result<(), storage::Error>) + Send> {
-        let replicas = self.replicas.clone();
-        let handle = handle.clone();
-        let admission = self.admission.clone();
-        let runtime = self.runtime.clone();
-
-        Box::new(move |durable| {
-            let _admission = admission;
-            match durable {
-                Ok(()) => {
-                    // The state machine's actions may spawn tasks.
-                    let _runtime = runtime.enter();
-                    replicas.with_machine(&handle, |machine, now_ms| machine.on_durable(now_ms, seq));
-                    handle.durable_notify.notify_waiters();
-                }
-                // Do not touch the state machine here, because the appending thread may still hold its lock.
-                Err(error) => {
-                    tracing::error!(shard = handle.id.0, %error, "cannot append to the WAL");
-                    replicas.request_tick();
-                }
-            }
-        })
     }
 }
 

@@ -97,5 +97,16 @@ async fn list_alertmanagers(
     headers: HeaderMap,
 ) -> Result<Envelope<Value>, ApiError> {
     let tenants = Vec::from_iter(request_tenants(&headers)?);
-    Ok(Envelope::new(json!(context.sender.alertmanagers(&tenants)), Vec::new()))
+
+    // The error is omitted, because it can quote the alerts of other tenants.
+    let failing = context.sender.failing_alertmanagers(|owner| tenants.contains(owner));
+    let describe =
+        |url: &String| format!("cannot send alerts to the Alertmanager {url}; see the logs of the proxies");
+    let mut warnings: BTreeSet<String> = failing.iter().map(describe).collect();
+
+    let list = context.sender.alertmanagers(&tenants);
+    if !list.active_alertmanagers.is_empty() && !tricord_http_server::is_peer_request(&headers) {
+        warnings.extend(peers::fetch_alertmanager_warnings(&context.groups.peers(), &headers).await);
+    }
+    Ok(Envelope::new(json!(list), Vec::from_iter(warnings)))
 }

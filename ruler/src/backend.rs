@@ -1,12 +1,12 @@
 //! The traits through which the ruler runs queries and writes results. The binary implements them with the
 //! other roles.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use tricord_model::{Labels, Sample, Tenant};
 use tricord_promql::value::{EvalGrid, QueryValue};
-use tricord_rules::{RuleExpression, ScheduledRule};
+use tricord_rules::{Rule, RuleExpression, ScheduledRule};
 
 use crate::incidents::{
     AlertIdentity, CallEdge, RankedCause, ResolvedService, ServiceCatalog, ServiceChange, ServiceId,
@@ -26,11 +26,54 @@ pub enum BackendError {
     Permanent(String),
 }
 
+impl From<BackendError> for String {
+    fn from(error: BackendError) -> Self {
+        error.to_string()
+    }
+}
+
+/// The clusters of a federation that a query reads.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum QueryScope {
+    /// The query fails if a member is missing. The failure is permanent if the query can never read the member.
+    AllMembers,
+    /// Like [`Self::AllMembers`], but a member that the query can never read causes only a warning.
+    ReadableMembers,
+    /// Like [`Self::ReadableMembers`], but the result has no series with the cluster label of such a member.
+    EachReadableMember,
+    /// The result names the remote members that are missing.
+    AvailableMembers,
+    /// The query reads only the local cluster, whose series have the labels that they were written with.
+    Local,
+}
+
+impl QueryScope {
+    /// Returns the scope of a rule's regular evaluations. Only members that cannot make an alert false may be omitted.
+    pub(crate) fn for_rule(rule: &Rule) -> Self {
+        match rule.alerting() {
+            Some(_) if rule.is_monotonic() => Self::ReadableMembers,
+            Some(_) if rule.is_per_cluster() => Self::EachReadableMember,
+            _ => Self::AllMembers,
+        }
+    }
+}
+
+/// The result of a query.
+#[derive(Debug)]
+pub struct QueryOutput {
+    /// The value of the expression.
+    pub value: QueryValue,
+    /// The reasons why the value can differ from that of one tenant in one cluster.
+    pub warnings: Vec<String>,
+    /// The members whose data is missing entirely or in part. Only [`QueryScope::AvailableMembers`] allows any.
+    pub missing_members: BTreeSet<String>,
+}
+
 /// Executes the ruler's queries.
 #[async_trait::async_trait]
 pub trait QueryBackend: Send + Sync + 'static {
-    /// Evaluates an expression at each step of `grid`. A partial result must be returned as an error, and all
-    /// previously acknowledged writes must be visible.
+    /// Evaluates an expression at each step of `grid`. A partial result must be returned as an error, unless `scope`
+    /// allows it, and all previously acknowledged writes must be visible.
     ///
     /// The grid's `step_ms` matters even if the grid has a single timestamp, because a TraceQL expression
     /// aggregates the spans of one step.
@@ -42,21 +85,14 @@ pub trait QueryBackend: Send + Sync + 'static {
         tenants: &[Tenant],
         expression: &RuleExpression,
         grid: EvalGrid,
-    ) -> Result<QueryValue, BackendError>;
+        scope: QueryScope,
+    ) -> Result<QueryOutput, BackendError>;
 
-    /// Evaluates a PromQL expression over the series that rules have written, with the labels that they were
-    /// written with. A backend that also reads other clusters must override this to read only the local one.
+    /// Returns the time of the last request to delete samples of `tenants`, unless it precedes `since_ms`.
     ///
     /// # Errors
     /// See [`BackendError`].
-    async fn evaluate_local_query(
-        &self,
-        tenants: &[Tenant],
-        expression: &RuleExpression,
-        grid: EvalGrid,
-    ) -> Result<QueryValue, BackendError> {
-        self.evaluate_query(tenants, expression, grid).await
-    }
+    async fn last_delete_ms(&self, tenants: &[Tenant], since_ms: i64) -> Result<Option<i64>, BackendError>;
 
     /// Returns how long instant selectors return the last sample of a series, in milliseconds.
     fn lookback_ms(&self) -> i64;
@@ -96,6 +132,37 @@ pub trait ScheduledBackend: Send + Sync + 'static {
         period: Range<i64>,
         interval_ms: i64,
     ) -> Result<PeriodOutput, String>;
+
+    /// Returns whether a SQL rule has columns that are counts or sums over its period.
+    fn has_sums(&self, _rule: &ScheduledRule) -> bool {
+        false
+    }
+
+    /// Runs a SQL rule over any range without storing the result, and returns the series of those columns.
+    ///
+    /// # Errors
+    /// If the query fails.
+    async fn query_sums(
+        &self,
+        _tenant: &Tenant,
+        _rule: &ScheduledRule,
+        _range_ms: Range<i64>,
+    ) -> Result<BTreeMap<Labels, f64>, String> {
+        Ok(BTreeMap::new())
+    }
+
+    /// Runs a period of a SQL rule without storing the result, and returns a digest of its rows in any order.
+    ///
+    /// # Errors
+    /// If the query fails or its result is large.
+    async fn digest_period(
+        &self,
+        _tenant: &Tenant,
+        _rule: &ScheduledRule,
+        _period: Range<i64>,
+    ) -> Result<u64, String> {
+        Ok(0)
+    }
 
     /// Returns the tenants that have stored data.
     ///

@@ -24,7 +24,7 @@ pub struct Config {
     /// Evaluation interval of rule groups that do not set their own.
     pub evaluation_interval: HumanDuration,
     /// How far in the past rules are evaluated, for rule groups that do not set their own query offset. If
-    /// samples arrive late, set this higher than the delay.
+    /// data is always late, an offset above the delay gives complete recorded values.
     pub query_offset: HumanDuration,
     /// Minimum time before a firing alert is resent to Alertmanager.
     pub resend_delay: HumanDuration,
@@ -58,6 +58,7 @@ pub struct Config {
     /// inspection and the alerts of SLOs.
     pub inspection_interval: HumanDuration,
     /// The lowest severity of the incidents that are sent as the alert `TricordIncident`: none, critical or warning.
+    /// critical includes the warnings of burning SLOs.
     pub incident_notifications: IncidentNotifications,
 }
 
@@ -67,14 +68,16 @@ pub struct Config {
 pub enum IncidentNotifications {
     /// No incidents.
     None,
-    /// Critical incidents.
+    /// Critical incidents, and those with a burning SLO.
     Critical,
     /// All incidents.
     Warning,
 }
 
 impl IncidentNotifications {
-    pub(crate) fn min_severity(self) -> Option<Severity> {
+    /// Returns the lowest severity that is sent, or `None` if no incident is.
+    #[must_use]
+    pub fn min_severity(self) -> Option<Severity> {
         match self {
             Self::None => None,
             Self::Critical => Some(Severity::Critical),
@@ -116,7 +119,7 @@ impl Default for Config {
             log_lines: 0,
             services: Vec::new(),
             inspection_interval: HumanDuration::from_secs(60),
-            incident_notifications: IncidentNotifications::None,
+            incident_notifications: IncidentNotifications::Critical,
         }
     }
 }

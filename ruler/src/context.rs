@@ -6,13 +6,13 @@ use std::sync::Arc;
 use parking_lot::{Mutex, RwLock};
 use tricord_alertmanager::AlertSender;
 use tricord_model::{HumanDuration, Tenant};
-use tricord_rules::EvaluationSettings;
+use tricord_rules::{EvaluationSettings, ScheduledMetrics};
 use tricord_runtime::TenantSemaphore;
 
 use crate::backend::{CorrelationBackend, QueryBackend, SampleWriter, ScheduledBackend};
 use crate::config::{Config, IncidentNotifications};
 use crate::group_status::{GroupStatus, GroupStatusCell};
-use crate::groups::{GroupKey, GroupStore};
+use crate::groups::{GroupKey, GroupMap, GroupStore};
 use crate::metrics::RulerMetrics;
 use crate::outage_backoff::OutageBackoff;
 
@@ -45,6 +45,7 @@ pub(crate) struct RulerContext {
     pub(crate) settings: RwLock<Arc<EvaluationSettings>>,
     /// Replaces `settings` for the tenants that have their own external labels.
     pub(crate) tenant_settings: RwLock<BTreeMap<Tenant, Arc<EvaluationSettings>>>,
+    pub(crate) scheduled_metrics: RwLock<ScheduledMetrics>,
     pub(crate) catch_up_ms: i64,
     pub(crate) inspection_interval_ms: i64,
     pub(crate) incident_notifications: IncidentNotifications,
@@ -54,6 +55,8 @@ pub(crate) struct RulerContext {
     pub(crate) catch_up_permits: TenantSemaphore,
     /// Limits concurrent scheduled rules. They have their own permits, so that they do not delay alerts.
     pub(crate) scheduled_permits: TenantSemaphore,
+    /// Limits concurrent rechecks of PromQL rules, which must not delay evaluations.
+    pub(crate) recheck_permits: TenantSemaphore,
     pub(crate) outage_backoff: Mutex<OutageBackoff>,
     pub(crate) statuses: RwLock<BTreeMap<GroupKey, Arc<GroupStatusCell>>>,
 }
@@ -77,12 +80,14 @@ impl RulerContext {
             metrics: RulerMetrics::new(&metrics),
             settings: RwLock::new(Arc::new(settings)),
             tenant_settings: RwLock::default(),
+            scheduled_metrics: RwLock::default(),
             catch_up_ms: to_millis(config.catch_up),
             inspection_interval_ms: to_millis(config.inspection_interval),
             incident_notifications: config.incident_notifications,
             evaluation_permits: TenantSemaphore::new(config.max_concurrent_evaluations),
             catch_up_permits: TenantSemaphore::new(config.max_concurrent_evaluations.div_ceil(2)),
             scheduled_permits: TenantSemaphore::new(config.max_concurrent_evaluations.div_ceil(2)),
+            recheck_permits: TenantSemaphore::new(config.max_concurrent_evaluations.div_ceil(4)),
             outage_backoff: Mutex::default(),
             statuses: RwLock::default(),
         }
@@ -96,6 +101,15 @@ impl RulerContext {
     pub(crate) fn settings_for(&self, tenant: &Tenant) -> Arc<EvaluationSettings> {
         let own_settings = self.tenant_settings.read().get(tenant).cloned();
         own_settings.unwrap_or_else(|| self.settings())
+    }
+
+    pub(crate) fn update_scheduled_metrics(&self, groups: &GroupMap) {
+        let default_interval_ms = self.settings().interval_ms;
+        let mut metrics = ScheduledMetrics::default();
+        for (key, group) in groups {
+            metrics.add_group(&key.tenant, group, default_interval_ms);
+        }
+        *self.scheduled_metrics.write() = metrics;
     }
 
     /// Registers a status cell for a group, replacing that of an earlier runner with the same key.

@@ -1,6 +1,8 @@
 //! Evaluates a rule group: runs each rule's query, passes the result to `tricord_rules` and writes the
 //! samples. It handles either a single evaluation or, with range queries, many consecutive evaluations.
 
+mod queries;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -9,13 +11,10 @@ use futures::future::join_all;
 use tokio::runtime::Handle;
 use tricord_model::{Labels, METRIC_NAME, Sample, Tenant};
 use tricord_promql::value::{EvalGrid, QueryValue};
-use tricord_rules::{
-    GroupState, QueryLanguage, RuleDependencies, RuleExpression, RuleGroup, RuleOutcome, VectorElement,
-    samples_at_step,
-};
+use tricord_rules::{GroupState, RuleDependencies, RuleOutcome, VectorElement, samples_at_step};
 use tricord_runtime::now_ms;
 
-use crate::backend::{BackendError, Temporality};
+use crate::backend::{BackendError, QueryScope, Temporality};
 use crate::context::RulerContext;
 use crate::group_status::EvaluationStats;
 use crate::groups::GroupKey;
@@ -26,6 +25,9 @@ use crate::metrics::GroupMetrics;
 pub(crate) const COMPLETED_METRIC: &str = "tricord_rule_group_completed";
 /// The metric with a sample at the end of each outage of a group. Its value is the start, in seconds.
 pub(crate) const OUTAGE_METRIC: &str = "tricord_rule_group_outage";
+/// The metric with a sample at each evaluation after which ended alerts were still to be sent as firing. Its value is their
+/// earliest end, in seconds.
+pub(crate) const UNSENT_METRIC: &str = "tricord_rule_group_unsent";
 /// Batch size for writing rule results.
 const MAX_SAMPLES_PER_WRITE: usize = 50_000;
 /// Maximum number of attempts for an evaluation whose query times out. In the last attempt, the timeout
@@ -186,14 +188,14 @@ impl GroupEvaluator {
             let Some(rule) = state.group().rules.get(index) else { continue };
             let result = {
                 let _permit = self.context.evaluation_permits.acquire(&self.key.tenant).await;
-                self.run_query(state.group(), &rule.expression, grid).await
+                self.run_query(state.group(), &rule.expression, grid, QueryScope::for_rule(rule)).await
             };
             // The same range is retried until the data is available, so the rule must not look healthy.
             if let Err(BackendError::Transient(reason)) = &result {
                 self.metrics.failures.inc();
                 record_rule_failure(state, index, *first, reason);
             }
-            let value = result?;
+            let value = result?.value;
 
             let mut samples = Vec::new();
             for (step, eval_ms) in eval_times_ms.iter().enumerate() {
@@ -206,14 +208,11 @@ impl GroupEvaluator {
                 Arc::make_mut(&mut next).commit(outcome, Ok(()));
             }
 
-            while !samples.is_empty() {
-                let rest = samples.split_off(samples.len().min(MAX_SAMPLES_PER_WRITE));
-                self.write(std::mem::replace(&mut samples, rest)).await.map_err(BackendError::Transient)?;
-            }
+            self.write_in_batches(samples).await.map_err(BackendError::Transient)?;
         }
 
         if !is_stored {
-            self.record_completed(state, eval_times_ms).await.map_err(BackendError::Transient)?;
+            self.record_completed(&next, eval_times_ms).await.map_err(BackendError::Transient)?;
         }
 
         *state = next;
@@ -271,8 +270,12 @@ impl GroupEvaluator {
         let time_ms = state.query_time_ms(eval_ms);
         let step_ms = group.interval_ms.unwrap_or(self.context.settings().interval_ms);
         let grid = EvalGrid { start_ms: time_ms, end_ms: time_ms, step_ms };
-        let result = match self.run_query(&group, &rule.expression, grid).await {
-            Ok(value) => samples_at_step(&value, 0).map_err(|error| error.0),
+        let mut warnings = Vec::new();
+        let result = match self.run_query(&group, &rule.expression, grid, QueryScope::for_rule(rule)).await {
+            Ok(output) => {
+                warnings = output.warnings;
+                samples_at_step(&output.value, 0).map_err(|error| error.0)
+            }
             Err(failure @ BackendError::Transient(_)) => return Err(failure),
             Err(failure @ BackendError::Timeout(_)) if retry_on_timeout => return Err(failure),
             Err(BackendError::Timeout(reason) | BackendError::Permanent(reason)) => Err(reason),
@@ -281,41 +284,13 @@ impl GroupEvaluator {
         let outcome = self.evaluate_rule(state, index, eval_ms, result).await;
         Ok(RuleResult {
             outcome,
-            stats: EvaluationStats { started_ms, duration: started.elapsed(), write_rejection: None },
+            stats: EvaluationStats {
+                started_ms,
+                duration: started.elapsed(),
+                write_rejection: None,
+                warnings,
+            },
         })
-    }
-
-    async fn run_query(
-        &self,
-        group: &RuleGroup,
-        expression: &RuleExpression,
-        grid: EvalGrid,
-    ) -> Result<QueryValue, BackendError> {
-        let tenants = self.tenants(group)?;
-        let outage = self.context.outage_backoff.lock().reason(&self.key.tenant, Instant::now());
-        if let Some(reason) = outage {
-            return Err(BackendError::Transient(reason));
-        }
-
-        let result = self.context.queries.evaluate_query(&tenants, expression, grid).await;
-        // An unavailable member of a federation must not delay the rules that do not read it.
-        if let Err(BackendError::Transient(reason)) = &result
-            && !self.context.queries.is_federated(&tenants)
-        {
-            self.context.outage_backoff.lock().record(&self.key.tenant, reason, Instant::now());
-        }
-        result
-    }
-
-    /// Returns the tenants whose data the group queries.
-    pub(crate) fn tenants(&self, group: &RuleGroup) -> Result<Vec<Tenant>, BackendError> {
-        if group.source_tenants.is_empty() {
-            return Ok(vec![self.key.tenant.clone()]);
-        }
-        let tenants = group.source_tenants.iter().map(|name| Tenant::new(name));
-        tenants
-            .collect::<Result<_, _>>()
-            .map_err(|error| BackendError::Permanent(format!("source_tenants: {error}")))
     }
 
     /// Evaluates a rule on its query result. Alerts and large results run on a blocking thread, because
@@ -328,7 +303,7 @@ impl GroupEvaluator {
         result: Result<Vec<VectorElement>, String>,
     ) -> RuleOutcome {
         let is_alerting = state.group().rules.get(index).is_some_and(|rule| rule.alerting().is_some());
-        let series_count = result.as_ref().map_or(0, Vec::len);
+        let series_count = result.as_ref().map_or(0, |series| series.len() + state.late_alert_count(index));
         if series_count == 0 || !is_alerting && series_count < 1000 {
             return state.evaluate(index, eval_ms, result, &|_| Err("only alerts have templates".to_owned()));
         }
@@ -355,22 +330,19 @@ impl GroupEvaluator {
         })
     }
 
-    /// Runs a PromQL query from an alert template at the evaluation time.
-    async fn run_template_query(
-        &self,
-        group: &RuleGroup,
-        text: &str,
-        eval_ms: i64,
-    ) -> Result<Vec<VectorElement>, String> {
-        let expression = RuleExpression::parse(text, Some(QueryLanguage::PromQl))?;
-        let value = self.run_query(group, &expression, EvalGrid::instant(eval_ms)).await;
-        samples_at_step(&value.map_err(|error| error.to_string())?, 0).map_err(|error| error.0)
-    }
-
     /// Writes samples. Returns the reason if some were permanently rejected, and an error if the write should
     /// be retried.
     pub(crate) async fn write(&self, samples: Vec<(Labels, Sample)>) -> Result<Option<String>, String> {
         self.write_to(&self.key.tenant, samples, Temporality::Absolute).await
+    }
+
+    /// Like [`Self::write`], but for any number of samples. Rejections are ignored.
+    pub(crate) async fn write_in_batches(&self, mut samples: Vec<(Labels, Sample)>) -> Result<(), String> {
+        while !samples.is_empty() {
+            let rest = samples.split_off(samples.len().min(MAX_SAMPLES_PER_WRITE));
+            self.write(std::mem::replace(&mut samples, rest)).await?;
+        }
+        Ok(())
     }
 
     /// Like [`Self::write`], but for any tenant and temporality.
@@ -396,7 +368,7 @@ impl GroupEvaluator {
         }
     }
 
-    /// Records evaluations as completed, together with the outages that a replay of them must take into account.
+    /// Records evaluations as completed, with the outages and unsent alerts that a replay must take into account.
     async fn record_completed(&self, state: &GroupState, eval_times_ms: &[i64]) -> Result<(), String> {
         let sample = |metric: &str, time_ms: i64, value_ms: i64| {
             (group_series(metric, &self.key), Sample::float(time_ms, value_ms as f64 / 1000.0))
@@ -407,6 +379,9 @@ impl GroupEvaluator {
             if eval_times_ms.iter().any(|eval_ms| outage.contains(state.query_time_ms(*eval_ms))) {
                 samples.push(sample(OUTAGE_METRIC, outage.end_ms, outage.start_ms));
             }
+        }
+        if let Some((eval_ms, end_ms)) = eval_times_ms.last().zip(state.oldest_unsent_ms()) {
+            samples.push(sample(UNSENT_METRIC, state.query_time_ms(*eval_ms), end_ms));
         }
         for eval_ms in eval_times_ms {
             samples.push(sample(COMPLETED_METRIC, state.query_time_ms(*eval_ms), *eval_ms));
@@ -436,7 +411,11 @@ fn record_rule_failure(state: &mut Arc<GroupState>, index: usize, eval_ms: i64, 
 }
 
 /// Extracts the result of one evaluation from the result of a range query.
-fn result_at_step(value: &QueryValue, grid: EvalGrid, step: usize) -> Result<Vec<VectorElement>, String> {
+pub(crate) fn result_at_step(
+    value: &QueryValue,
+    grid: EvalGrid,
+    step: usize,
+) -> Result<Vec<VectorElement>, String> {
     let QueryValue::Matrix(series) = value else {
         return samples_at_step(value, step).map_err(|error| error.0);
     };

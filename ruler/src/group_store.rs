@@ -138,11 +138,11 @@ impl ClusterGroupStore {
         }
     }
 
-    /// Waits until at least one rule group exists.
-    pub(crate) async fn wait_for_first_group(&self, shutdown: &Shutdown) {
+    /// Waits until a rule group exists for which `is_wanted` returns true.
+    pub(crate) async fn wait_for_group(&self, is_wanted: fn(&GroupKey) -> bool, shutdown: &Shutdown) {
         let mut all = self.all.subscribe();
         tokio::select! {
-            _ = all.wait_for(|set| !set.groups.is_empty()) => {}
+            _ = all.wait_for(|set| set.groups.keys().any(is_wanted)) => {}
             () = shutdown.cancelled() => {}
         }
     }
@@ -278,6 +278,10 @@ fn rule_key(key: &GroupKey) -> RuleKey {
 impl GroupStore for ClusterGroupStore {
     async fn all(&self) -> Result<Arc<GroupSet>, GroupStoreError> {
         Ok(Arc::clone(&self.all.borrow()))
+    }
+
+    async fn refresh_for_read(&self) {
+        self.cluster.refresh_for_read(self.refresh()).await;
     }
 
     fn lease(&self, key: &GroupKey) -> Option<Instant> {

@@ -9,6 +9,9 @@ use tricord_metadata_client::{ETag, Precondition};
 use tricord_model::Tenant;
 use tricord_rules::RuleGroup;
 
+/// The namespace of the provided alerts about Tricord itself, which belong to the self-monitoring tenant.
+pub const PROVIDED_NAMESPACE: &str = "provided-alerts";
+
 /// The identity of a rule group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct GroupKey {
@@ -18,6 +21,13 @@ pub struct GroupKey {
     pub namespace: String,
     /// The group name, which is unique within the namespace.
     pub name: String,
+}
+
+impl GroupKey {
+    /// Returns whether the group has provided alerts.
+    pub(crate) fn is_provided(&self) -> bool {
+        self.tenant.as_str() == Tenant::SELF_MONITORING && self.namespace == PROVIDED_NAMESPACE
+    }
 }
 
 impl fmt::Display for GroupKey {
@@ -70,6 +80,9 @@ pub trait GroupStore: Send + Sync + 'static {
     /// # Errors
     /// [`GroupStoreError::Unavailable`]. The ruler then keeps evaluating its current groups.
     async fn all(&self) -> Result<Arc<GroupSet>, GroupStoreError>;
+
+    /// Makes `all` reflect the changes that any process has acknowledged, unless the store is unavailable.
+    async fn refresh_for_read(&self) {}
 
     /// Returns the expiry time of this process's lease on a group, or `None` if it has no lease. Only the
     /// lease holder may evaluate the group and write its results.

@@ -9,12 +9,14 @@
 //! `recover` reads back a group's progress and state, `runner` chooses the next evaluation and `evaluation`
 //! performs it. `enrichment` adds labels and hints to outgoing alerts, and `incidents` decides which alerts
 //! belong to the same incident. `scheduled` runs the groups of SQL rules and roll-ups through
-//! [`ScheduledBackend`].
+//! [`ScheduledBackend`]. `late_data` makes both kinds of groups see the data that arrives late. `alert_route`
+//! chooses where alerts go, and `stall_alert` reports groups that make no progress.
 //!
 //! The ruler reaches other roles through [`QueryBackend`], [`CorrelationBackend`] and [`SampleWriter`]. It
 //! gets its groups through [`GroupStore`], which [`ClusterGroupStore`] implements on cluster metadata and
 //! rule files.
 
+mod alert_route;
 mod api;
 mod backend;
 mod config;
@@ -26,12 +28,14 @@ mod group_store;
 mod groups;
 mod incident_alerts;
 mod incidents;
+mod late_data;
 mod metrics;
 mod outage_backoff;
 mod recover;
 mod rule_files;
 mod runner;
 mod scheduled;
+mod stall_alert;
 #[cfg(test)]
 mod tests;
 
@@ -48,24 +52,25 @@ use tricord_rules::{EvaluationSettings, RuleGroup};
 use tricord_runtime::Shutdown;
 
 pub use backend::{
-    BackendError, CorrelationBackend, ErrorLogs, PeriodOutput, QueryBackend, SampleWriter, ScheduledBackend,
-    ServiceHints, Temporality,
+    BackendError, CorrelationBackend, ErrorLogs, PeriodOutput, QueryBackend, QueryOutput, QueryScope,
+    SampleWriter, ScheduledBackend, ServiceHints, Temporality,
 };
 pub use config::{Config, ConfigError, IncidentNotifications, ServiceAnnotations};
 pub use context::RulerDeps;
 pub use enrichment::IncidentLookup;
 pub use group_store::{ClusterGroupStore, RuleObjectStatus};
-pub use groups::{GroupKey, GroupMap, GroupSet, GroupStore, GroupStoreError};
+pub use groups::{GroupKey, GroupMap, GroupSet, GroupStore, GroupStoreError, PROVIDED_NAMESPACE};
 pub use incident_alerts::IncidentAlerts;
 pub use incidents::{
     AlertIdentity, BlamedEntity, CallEdge, RankedCause, ResolvedService, ServiceCandidate, ServiceCatalog,
     ServiceChange, ServiceId,
 };
-pub use rule_files::{parse_rule_files, parse_rule_object};
+pub use rule_files::{check_rule_reload, parse_rule_files, parse_rule_object};
 
 use context::RulerContext;
 use enrichment::AlertEnricher;
 use runner::GroupRunner;
+use stall_alert::StallAlert;
 
 /// Poll interval for rule group changes.
 const GROUP_POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -135,7 +140,7 @@ impl Ruler {
     /// and sends alerts.
     ///
     /// `store` must be the value passed as [`RulerDeps::groups`]. Unless the notifier has tenants, no leases are
-    /// requested until a group exists. If `has_alertmanagers` is also false at that point, the ruler logs that
+    /// requested until a group exists. If `has_alertmanagers` is also false when users add one, the ruler logs that
     /// alerts are not sent. Without [`Config::enabled`], no leases are requested at all.
     pub async fn run_in_cluster(
         &self,
@@ -153,9 +158,9 @@ impl Ruler {
             }
         };
 
-        let evaluate = async {
+        let log_missing_destination = async {
             wait_if_disabled().await;
-            store.wait_for_first_group(shutdown).await;
+            store.wait_for_group(|key| !key.is_provided(), shutdown).await;
             if !has_alertmanagers && !notifier.is_some_and(Notifier::has_tenants) && !shutdown.is_triggered()
             {
                 tracing::info!(
@@ -163,7 +168,11 @@ impl Ruler {
                      --alertmanager-config FILE or --alertmanager URL"
                 );
             }
+        };
 
+        let evaluate = async {
+            wait_if_disabled().await;
+            store.wait_for_group(|_| true, shutdown).await;
             store.wait_for_placement(shutdown).await;
             store.wait_for_objects(shutdown).await;
             if !shutdown.is_triggered() {
@@ -207,6 +216,7 @@ impl Ruler {
         tokio::join!(
             use_leases,
             expire_tables,
+            log_missing_destination,
             self.context.sender.run(stop_sending.clone()),
             store.watch_metadata(shutdown)
         );
@@ -217,6 +227,7 @@ impl Ruler {
         let mut runners = JoinSet::new();
         let mut running: BTreeMap<GroupKey, watch::Sender<Option<Arc<RuleGroup>>>> = BTreeMap::new();
         let mut revision = None;
+        let mut stall_alert = StallAlert::default();
 
         while !shutdown.is_triggered() {
             while let Some(joined) = runners.try_join_next() {
@@ -230,6 +241,7 @@ impl Ruler {
             match self.context.groups.all().await {
                 Ok(set) if revision != Some(set.revision) || running.len() != count => {
                     revision = Some(set.revision);
+                    self.context.update_scheduled_metrics(&set.groups);
                     running.retain(|key, runner| {
                         let still_exists = set.groups.contains_key(key);
                         if !still_exists {
@@ -269,6 +281,7 @@ impl Ruler {
                 }
             }
 
+            stall_alert.send_if_due(self);
             let _ = tokio::time::timeout(GROUP_POLL_INTERVAL, shutdown.cancelled()).await;
         }
 

@@ -7,6 +7,7 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::gauge::Gauge;
 
+use crate::group_status::GroupStatus;
 use crate::groups::GroupKey;
 
 #[derive(Clone, Debug, PartialEq, Eq, Hash, EncodeLabelSet)]
@@ -31,6 +32,8 @@ pub(crate) struct RulerMetrics {
     rules: GaugeFamily,
     samples: GaugeFamily,
     last_evaluation_time: GaugeFamily,
+    failing_rules: GaugeFamily,
+    last_ignored_time: GaugeFamily,
 }
 
 /// The metrics of one rule group. The default value is not registered, so it exports nothing.
@@ -50,6 +53,16 @@ pub(crate) struct GroupMetrics {
     pub(crate) rules: Gauge<f64, AtomicU64>,
     pub(crate) samples: Gauge<f64, AtomicU64>,
     pub(crate) last_evaluation_time: Gauge<f64, AtomicU64>,
+    failing_rules: Gauge<f64, AtomicU64>,
+    last_ignored_time: Gauge<f64, AtomicU64>,
+}
+
+impl GroupMetrics {
+    /// Sets the gauges about the health of the rules.
+    pub(crate) fn observe_status(&self, status: &GroupStatus) {
+        self.failing_rules.set(status.count_failing_rules() as f64);
+        self.last_ignored_time.set(status.last_ignored_ms() as f64 / 1000.0);
+    }
 }
 
 impl RulerMetrics {
@@ -87,6 +100,11 @@ impl RulerMetrics {
                 "prometheus_rule_group_last_evaluation_timestamp_seconds",
                 "Start time of the last rule group evaluation",
             ),
+            failing_rules: gauge("tricord_rule_group_failing_rules", "Rules whose last evaluation failed"),
+            last_ignored_time: gauge(
+                "tricord_rule_group_last_ignored_input_timestamp_seconds",
+                "Time at which a rule last noticed input that was too late or invalid",
+            ),
         }
     }
 
@@ -105,6 +123,8 @@ impl RulerMetrics {
             rules: self.rules.get_or_create_owned(&labels),
             samples: self.samples.get_or_create_owned(&labels),
             last_evaluation_time: self.last_evaluation_time.get_or_create_owned(&labels),
+            failing_rules: self.failing_rules.get_or_create_owned(&labels),
+            last_ignored_time: self.last_ignored_time.get_or_create_owned(&labels),
         }
     }
 
@@ -121,6 +141,8 @@ impl RulerMetrics {
             &self.rules,
             &self.samples,
             &self.last_evaluation_time,
+            &self.failing_rules,
+            &self.last_ignored_time,
         ];
         for family in gauges {
             family.remove(&labels);

@@ -36,6 +36,53 @@ pub fn parse_rule_files(texts: &BTreeMap<(Tenant, PathBuf), String>) -> Result<G
     Ok(groups)
 }
 
+/// Rejects a reload that would remove rules because a file was emptied or cut short, or because all files of a
+/// tenant have disappeared.
+///
+/// # Errors
+/// Names the first such file.
+pub fn check_rule_reload(
+    current: &BTreeMap<(Tenant, PathBuf), String>,
+    next: &BTreeMap<(Tenant, PathBuf), String>,
+) -> Result<(), ConfigError> {
+    for (key, old_text) in current {
+        let problem = match next.get(key) {
+            Some(text) if text == old_text => continue,
+            Some(text) if is_truncated(text, old_text) => "the file is empty or truncated",
+            None if next.keys().all(|(tenant, _)| *tenant != key.0) => "the last rule file has disappeared",
+            _ => continue,
+        };
+
+        if rules_per_group(old_text).iter().any(|count| *count > 0) {
+            let path = key.1.display();
+            return Err(ConfigError(format!("{path}: {problem}; to remove its rules, write `groups: []`")));
+        }
+    }
+    Ok(())
+}
+
+/// Returns whether a valid file looks like an incomplete write. A cut between two rules looks like an edit.
+fn is_truncated(text: &str, old_text: &str) -> bool {
+    let counts = rules_per_group(text);
+    if counts.iter().all(|count| *count == 0) {
+        let lines = text.lines().filter(|line| !line.trim_start().starts_with('#'));
+        let compact: String =
+            lines.flat_map(str::chars).filter(|c| !c.is_whitespace() && *c != '"').collect();
+        return !compact.contains("groups:[]") && !compact.contains("rules:[]");
+    }
+
+    old_text.strip_prefix(text).is_some_and(|removed| {
+        let ends_within_line =
+            old_text.ends_with('\n') && !text.ends_with('\n') && !removed.starts_with(['\r', '\n']);
+        !removed.trim().is_empty() && (ends_within_line || counts.last() == Some(&0))
+    })
+}
+
+fn rules_per_group(text: &str) -> Vec<usize> {
+    let file = RuleFile::parse(text, ReadOptions::default()).unwrap_or_default();
+    file.groups.iter().map(|group| group.rules.len() + group.scheduled_rules.len()).collect()
+}
+
 /// Parses a `PrometheusRule` from the Kubernetes API. Its author must not reach other tenants than `tenant`.
 ///
 /// # Errors
@@ -64,4 +111,34 @@ pub(crate) fn check_single_tenant(group: &RuleGroup, tenant: &Tenant) -> Result<
         return Ok(());
     };
     Err(ConfigError(format!("{rules} are only allowed in files loaded with --rule-files")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn reload_removes_rules_only_on_purpose() {
+        let first = "groups:\n- name: a\n  rules:\n  - alert: A\n    expr: up > 100\n";
+        let both = format!("{first}- name: b\n  rules:\n  - alert: B\n    expr: up\n");
+        let files = |name: &str, text: &str| {
+            BTreeMap::from([((Tenant::default(), PathBuf::from(name)), text.to_owned())])
+        };
+        let current = files("a.yaml", &both);
+
+        let cut_in_group = format!("{first}- name: b\n");
+        let cut_in_line = first.trim_end_matches(['0', '\n']);
+        for text in
+            ["", "# groups: []\n", "groups:\n", "groups:\n- name: a\n", cut_in_line, cut_in_group.as_str()]
+        {
+            assert!(check_rule_reload(&current, &files("a.yaml", text)).is_err(), "{text}");
+        }
+        for text in ["groups: []", r#"{"groups": []}"#, first, both.trim_end()] {
+            assert_eq!(check_rule_reload(&current, &files("a.yaml", text)), Ok(()), "{text}");
+        }
+
+        assert!(check_rule_reload(&current, &BTreeMap::new()).is_err());
+        assert_eq!(check_rule_reload(&current, &files("b.yaml", &both)), Ok(()));
+        assert_eq!(check_rule_reload(&files("a.yaml", "groups: []"), &BTreeMap::new()), Ok(()));
+    }
 }

@@ -1,29 +1,35 @@
 //! The task that runs one rule group. It schedules evaluations, catches up on missed ones in order and sends
 //! alerts.
 
+mod alert_extension;
+mod early_alerts;
+mod heartbeats;
 mod interruptions;
+mod removal;
 
 use std::pin::pin;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use tokio::sync::watch;
-use tricord_model::{Labels, STALE_NAN, Sample};
 use tricord_notifications::Notifier;
 use tricord_rules::{
     EvaluationSettings, GroupSchedule, GroupState, RuleDependencies, RuleGroup, supports_range_evaluation,
 };
 use tricord_runtime::{Backoff, ClockJumpDetector, Shutdown, TenantPermit, TenantSemaphore, now_ms};
 
+use crate::alert_route::AlertRoute;
 use crate::backend::BackendError;
 use crate::context::RulerContext;
 use crate::enrichment::{AlertEnricher, IncidentAssignments};
 use crate::evaluation::{EvaluationProgress, GroupEvaluator};
 use crate::group_status::{EvaluationStats, GroupStatus, GroupStatusCell};
 use crate::groups::GroupKey;
+use crate::late_data::LateDataTracker;
 use crate::metrics::GroupMetrics;
 use crate::recover::RecoveredGroup;
 use crate::scheduled;
+use early_alerts::EarlyProgress;
 
 /// Maximum number of missed evaluations that one range query covers.
 const MAX_CATCH_UP_BATCH: usize = 100;
@@ -72,6 +78,8 @@ struct ActiveGroup {
     is_overloaded: bool,
     /// The incident labels and hints that the group's alerts were sent with.
     assignments: IncidentAssignments,
+    late_data: LateDataTracker,
+    early: EarlyProgress,
 }
 
 impl GroupRunner {
@@ -97,12 +105,21 @@ impl GroupRunner {
         }
     }
 
-    pub(crate) async fn run(mut self) {
+    pub(crate) async fn run(self) {
+        let extension = self.extend_alerts();
+        tokio::select! {
+            () = self.evaluate_group() => {}
+            () = extension => {}
+        }
+    }
+
+    async fn evaluate_group(mut self) {
         let mut active: Option<ActiveGroup> = None;
         while !self.shutdown.is_triggered() {
             let Some(group) = self.definition.borrow_and_update().clone() else { break };
             if !group.scheduled_rules.is_empty() {
                 active = None;
+                self.status_cell.set_idle();
                 self.run_scheduled_group(group).await;
                 continue;
             }
@@ -113,10 +130,12 @@ impl GroupRunner {
                     self.evaluator.context.metrics.remove_group(&self.evaluator.key);
                 }
                 self.status_cell.set(None);
+                self.status_cell.set_idle();
                 self.sleep_or_wake(Duration::from_secs(1)).await;
                 continue;
             }
 
+            self.status_cell.begin_attempt();
             let settings = self.evaluator.context.settings_for(&self.evaluator.key.tenant);
             let mut group = match active.take() {
                 Some(mut existing) => {
@@ -152,6 +171,7 @@ impl GroupRunner {
             self.sleep_or_wake(wait).await;
         }
 
+        self.status_cell.set_idle();
         if let Some(active) = active.filter(|_| !self.shutdown.is_triggered()) {
             self.mark_series_stale(active).await;
         }
@@ -194,6 +214,7 @@ impl GroupRunner {
 
     fn reset_backoff(&mut self) {
         self.backoff.reset();
+        self.status_cell.end_attempt();
         self.last_logged_error = None;
     }
 
@@ -211,6 +232,8 @@ impl GroupRunner {
             .await?;
 
         self.evaluator.metrics = self.evaluator.context.metrics.for_group(&self.evaluator.key);
+        let late_data =
+            LateDataTracker::new(&self.evaluator, &state, schedule.interval_ms(), stored_until_ms);
         let active = ActiveGroup {
             state: Arc::new(state),
             settings,
@@ -226,6 +249,8 @@ impl GroupRunner {
             progress: EvaluationProgress::default(),
             is_overloaded: false,
             assignments,
+            late_data,
+            early: EarlyProgress::default(),
         };
         active.update_config_metrics(&self.evaluator);
         Ok(active)
@@ -242,6 +267,7 @@ impl GroupRunner {
         let due = group.schedule.count_between(group.last_eval_ms, latest_ms);
         self.evaluator.metrics.overdue.set(due as f64);
         if next_ms > now_ms {
+            self.status_cell.set_idle();
             return Duration::from_millis(next_ms.abs_diff(now_ms));
         }
 
@@ -270,7 +296,10 @@ impl GroupRunner {
                 }
             }
         } else {
-            let ActiveGroup { state, dependencies, progress, .. } = group;
+            let ActiveGroup { state, dependencies, progress, late_data, .. } = group;
+            if !is_catching_up && !is_stored && progress.has_no_completed_rules() {
+                late_data.recheck(&self.evaluator, state, next_ms).await;
+            }
             let result =
                 self.evaluator.evaluate_once(state, dependencies, next_ms, is_stored, progress).await;
             result.map(|()| group.finish_evaluation(next_ms))
@@ -301,14 +330,16 @@ impl GroupRunner {
         // While catching up, send alerts only after the latest evaluation. Also send them while evaluations
         // fail, because Alertmanager would otherwise expire them.
         let is_backing_off = !wait.is_zero();
-        if is_backing_off && group.is_replay_complete() {
-            // Read the clock again, because the attempt may have been slow.
-            self.send_alerts(group, tricord_runtime::now_ms()).await;
+        if is_backing_off {
+            self.alert_while_waiting(group, started.elapsed()).await;
         } else if group.last_eval_ms == latest_ms {
             self.send_alerts(group, latest_ms).await;
+            if !is_stored {
+                group.late_data.finish(&self.evaluator, &group.state, latest_ms).await;
+            }
         }
 
-        let stats = EvaluationStats { started_ms, duration: started.elapsed(), write_rejection: None };
+        let stats = EvaluationStats { started_ms, duration: started.elapsed(), ..EvaluationStats::default() };
         self.publish_status(group, stats);
         wait
     }
@@ -334,12 +365,15 @@ impl GroupRunner {
     fn publish_status(&self, group: &ActiveGroup, stats: EvaluationStats) {
         let state = Arc::clone(&group.state);
         let rule_stats = group.progress.rule_stats.clone();
-        self.status_cell.set(Some(GroupStatus {
+        let status = GroupStatus {
             state,
             rule_stats,
             group_stats: stats,
             scheduled_rules: Vec::new(),
-        }));
+            late_data: group.late_data.statuses(),
+        };
+        self.evaluator.metrics.observe_status(&status);
+        self.status_cell.set(Some(status));
     }
 
     /// Enriches and sends the alerts that are due.
@@ -348,65 +382,26 @@ impl GroupRunner {
             return;
         }
 
+        // During a replay, the alerts of the previous process must be extended.
+        if group.is_replay_complete() {
+            self.status_cell.record_send();
+        }
+        let route =
+            AlertRoute::for_group(&self.evaluator.context, self.notifier.as_ref(), &self.evaluator.key);
+        if !route.has_destination() {
+            // Mark the alerts as sent and skip the enrichment lookups. The effect is the same as if they had been
+            // lost in transit.
+            Arc::make_mut(&mut group.state).take_due_notifications(now_ms);
+            return;
+        }
+
+        group.verify_heartbeats(&self.evaluator, now_ms).await;
         let ActiveGroup { state, assignments, settings, .. } = group;
         let state = Arc::make_mut(state);
-        let sender = &self.evaluator.context.sender;
-        let tenants = std::slice::from_ref(&self.evaluator.key.tenant);
-        let notifier =
-            self.notifier.as_ref().filter(|notifier| notifier.has_tenant(&self.evaluator.key.tenant));
-        if notifier.is_none() && sender.alertmanagers(tenants).active_alertmanagers.is_empty() {
-            // There is no destination, so mark the alerts as sent and skip the enrichment lookups.
-            // The effect is the same as if they had been lost in transit.
-            state.take_due_notifications(now_ms);
-            return;
-        }
-
         let notifications =
             self.enricher.enriched_notifications(&self.evaluator, state, assignments, settings, now_ms).await;
-        if notifications.is_empty() {
-            return;
-        }
-
-        if let Some(notifier) = notifier {
-            let alerts =
-                self.enricher.to_incoming_alerts(notifications.clone(), sender, &settings.external_url);
-            notifier.enqueue_alerts(&self.evaluator.key.tenant, alerts);
-        }
-        sender.send(notifications);
-    }
-
-    /// Writes stale markers for the series of a removed group. Waits two intervals first and skips the series
-    /// that another group has continued, as happens after a rename.
-    async fn mark_series_stale(&mut self, group: ActiveGroup) {
-        let end_ms = group.schedule.after(group.schedule.after(group.last_eval_ms));
-        loop {
-            let remaining_ms = end_ms.saturating_sub(now_ms());
-            if remaining_ms <= 0 {
-                break;
-            }
-            let wait = Duration::from_millis(remaining_ms.unsigned_abs()).min(MAX_SLEEP);
-            if tokio::time::timeout(wait, self.shutdown.cancelled()).await.is_ok() {
-                return;
-            }
-        }
-
-        let key = &self.evaluator.key;
-        let other_groups: Vec<Arc<GroupStatus>> = {
-            let statuses = self.evaluator.context.statuses.read();
-            let other_groups = statuses.iter().filter(|(other_key, status_cell)| {
-                other_key.tenant == key.tenant && !Arc::ptr_eq(status_cell, &self.status_cell)
-            });
-            other_groups.filter_map(|(_, status_cell)| status_cell.get()).collect()
-        };
-        let continued: std::collections::BTreeSet<&Labels> =
-            other_groups.iter().flat_map(|status| status.state.series()).collect();
-
-        let t_ms = group.state.query_time_ms(end_ms);
-        let orphaned = group.state.series().filter(|labels| !continued.contains(labels));
-        let markers = orphaned.map(|labels| (labels.clone(), Sample::float(t_ms, STALE_NAN))).collect();
-        if let Err(reason) = self.evaluator.write(markers).await {
-            tracing::debug!(group = %key, reason, "failed to write stale markers for a removed rule group");
-        }
+        self.status_cell.sent_alerts.lock().record(&notifications, tricord_runtime::now_ms());
+        route.send(notifications, &self.enricher);
     }
 }
 
@@ -426,6 +421,8 @@ impl ActiveGroup {
         self.supports_range = supports_range_evaluation(&group);
         Arc::make_mut(&mut self.state).replace_group(group, Arc::clone(&settings));
         self.settings = settings;
+        self.late_data =
+            LateDataTracker::new(evaluator, &self.state, self.schedule.interval_ms(), self.last_eval_ms);
         self.progress = EvaluationProgress::default();
         self.update_config_metrics(evaluator);
         true

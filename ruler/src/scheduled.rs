@@ -22,6 +22,7 @@ use crate::backend::Temporality;
 use crate::context::RulerContext;
 use crate::evaluation::GroupEvaluator;
 use crate::group_status::{EvaluationStats, GroupStatus, GroupStatusCell, ScheduledRuleStatus};
+use crate::late_data::SqlLateData;
 use period_clock::PeriodClock;
 
 const LEASE_POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -126,6 +127,7 @@ impl ScheduledGroupRunner<'_> {
     async fn run_rule(&self, index: usize, rule: &ScheduledRule) {
         let mut backoff = Backoff::new(INITIAL_BACKOFF, MAX_BACKOFF);
         let mut status = ScheduledRuleStatus::default();
+        let mut late_data = SqlLateData::new(&self.evaluator, rule, self.interval_ms);
         loop {
             if let (RuleHealth::Good, Some(start_ms)) = (&status.health, status.progress_ms) {
                 let wait_ms = self.due_ms(rule, start_ms).saturating_sub(self.period_now_ms());
@@ -138,7 +140,7 @@ impl ScheduledGroupRunner<'_> {
             let permit = self.evaluator.context.scheduled_permits.acquire(&self.evaluator.key.tenant).await;
             let started = Instant::now();
             status.stats.started_ms = now_ms();
-            let result = self.advance(rule, &mut status).await;
+            let result = self.advance(rule, &mut status, &mut late_data).await;
             status.stats.duration = started.elapsed();
             drop(permit);
 
@@ -172,7 +174,12 @@ impl ScheduledGroupRunner<'_> {
     }
 
     /// Reads the rule's progress, and completes the next period if it is due.
-    async fn advance(&self, rule: &ScheduledRule, status: &mut ScheduledRuleStatus) -> Result<(), String> {
+    async fn advance(
+        &self,
+        rule: &ScheduledRule,
+        status: &mut ScheduledRuleStatus,
+        late_data: &mut SqlLateData<'_>,
+    ) -> Result<(), String> {
         let backend = &self.evaluator.context.scheduled;
         let catch_up_ms = self.evaluator.context.catch_up_ms;
         let tenant = self.tenant();
@@ -209,7 +216,9 @@ impl ScheduledGroupRunner<'_> {
         }
 
         let period = ScheduledRule::period_from(start_ms, self.interval_ms);
-        let output = backend.run_period(tenant, rule, period, self.interval_ms).await?;
+        let mut output = backend.run_period(tenant, rule, period, self.interval_ms).await?;
+        late_data.correct(&mut output.samples, output.end_ms).await;
+
         let temporality = match rule.rollup() {
             Some(rollup) if rollup.kind.is_cumulative() => Temporality::Delta,
             _ => Temporality::Absolute,
@@ -231,6 +240,12 @@ impl ScheduledGroupRunner<'_> {
         backend.save_progress(tenant, rule, progress_ms).await?;
         status.progress_ms = Some(progress_ms);
 
+        late_data.audit(output.end_ms).await;
+        let has_ignored_input =
+            output.warnings.iter().any(|warning| !tricord_rules::ROLLUP_NOTICES.contains(&warning.as_str()));
+        let ignored_ms = if has_ignored_input { now_ms() } else { late_data.status.last_change_ms };
+        status.last_ignored_ms = status.last_ignored_ms.max(ignored_ms);
+        output.warnings.extend(late_data.status.warnings());
         for warning in output.warnings.iter().filter(|warning| !status.warnings.contains(warning)) {
             tracing::warn!(group = %self.evaluator.key, rule = id, warning, "scheduled rule ignored some input");
         }
@@ -312,11 +327,14 @@ impl ScheduledGroupRunner<'_> {
         metrics.duration.set(group_stats.duration.as_secs_f64());
         metrics.last_evaluation_time.set(group_stats.started_ms as f64 / 1000.0);
 
-        self.status_cell.set(Some(GroupStatus {
+        let status = GroupStatus {
             state: Arc::clone(&self.state),
             rule_stats: Vec::new(),
             group_stats,
             scheduled_rules: statuses.clone(),
-        }));
+            late_data: BTreeMap::new(),
+        };
+        metrics.observe_status(&status);
+        self.status_cell.set(Some(status));
     }
 }

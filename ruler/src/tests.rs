@@ -1,16 +1,17 @@
 //! Tests of a complete ruler on in-memory series.
 
-use std::collections::{BTreeMap, BTreeSet};
+mod alert_enrichment;
+mod late_samples;
+
+use std::collections::BTreeMap;
 use std::ops::Range;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
-use serde_json::json;
-use tricord_alertmanager::{AlertSender, Notification, QueueOptions};
+use tricord_alertmanager::{AlertSender, QueueOptions};
 use tricord_metadata_client::Precondition;
 use tricord_model::{Labels, Sample, SeriesPoints, Tenant};
-use tricord_notifications::NotifiedAlert;
 use tricord_promql::eval::{EvalOptions, NoRemoteParts, evaluate};
 use tricord_promql::value::{EvalGrid, QueryValue};
 use tricord_promqltest::MemoryStorage;
@@ -20,19 +21,25 @@ use tricord_rules::{
 use tricord_runtime::now_ms;
 
 use super::*;
-use crate::enrichment::IncidentAssignments;
 use crate::evaluation::{COMPLETED_METRIC, EvaluationProgress, GroupEvaluator};
+use crate::late_data::ledger::Ledger;
+use crate::late_data::recount::{Recount, Totals};
 use crate::metrics::GroupMetrics;
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(60);
+const DOWN_ALERT_GROUP: &str =
+    "name: g\nrules: [{alert: Down, expr: up == 0, annotations: {log_lines: mine}}]\n";
 
 /// An in-memory query and write backend with injectable failures.
 #[derive(Default)]
 struct MemoryBackend {
     series: Mutex<MemoryStorage>,
     is_unavailable: AtomicBool,
+    hangs_on_queries: AtomicBool,
+    hung_queries: AtomicUsize,
     hangs_on_lookups: AtomicBool,
     has_ranked: AtomicBool,
+    last_delete_ms: Mutex<Option<i64>>,
 }
 
 impl MemoryBackend {
@@ -80,9 +87,19 @@ impl QueryBackend for MemoryBackend {
         _: &[Tenant],
         expression: &RuleExpression,
         grid: EvalGrid,
-    ) -> Result<QueryValue, BackendError> {
+        _: QueryScope,
+    ) -> Result<QueryOutput, BackendError> {
+        if self.hangs_on_queries.load(Ordering::Relaxed) {
+            self.hung_queries.fetch_add(1, Ordering::Relaxed);
+            std::future::pending::<()>().await;
+        }
         self.check_available()?;
-        self.evaluate(expression, grid)
+        let value = self.evaluate(expression, grid)?;
+        Ok(QueryOutput { value, warnings: Vec::new(), missing_members: Default::default() })
+    }
+
+    async fn last_delete_ms(&self, _: &[Tenant], _: i64) -> Result<Option<i64>, BackendError> {
+        Ok(*self.last_delete_ms.lock())
     }
 
     fn lookback_ms(&self) -> i64 {
@@ -376,6 +393,7 @@ async fn evaluations_wait_for_unavailable_data() {
     };
     eventually("both rules to report a failure", all_fail).await;
     let status = ruler.context.group_status(&key).unwrap();
+    assert_eq!(status.count_failing_rules(), 2);
     let (_, rule_state) = status.state.rules().nth(1).unwrap();
     assert_eq!(rule_state.active_alerts().count(), 1, "unavailable data must not resolve the alert");
     backend.is_unavailable.store(false, Ordering::Relaxed);
@@ -390,6 +408,100 @@ async fn evaluations_wait_for_unavailable_data() {
     assert!(times_ms.windows(2).all(|pair| pair[1] - pair[0] == 200), "{times_ms:?}");
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn alertmanager_gets_the_firing_alerts_of_a_blocked_group() {
+    let bodies = Arc::new(Mutex::new(Vec::<String>::new()));
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let address = listener.local_addr().unwrap();
+    let alertmanager = Router::new().fallback({
+        let bodies = Arc::clone(&bodies);
+        move |body: String| async move { bodies.lock().push(body) }
+    });
+    tokio::spawn(async move { axum::serve(listener, alertmanager).await });
+
+    // The runner sends the alert with a lifetime of 8 seconds, and resends it only after 2.
+    let config =
+        Config { resend_delay: tricord_model::HumanDuration::from_millis(2_000), ..Config::default() };
+    let (ruler, backend, ..) =
+        ruler_with(&config, "{name: g, interval: 200ms, rules: [{alert: Down, expr: up == 0}]}");
+    let alerting = format!("alerting: {{alertmanagers: [{{static_configs: [{{targets: ['{address}']}}]}}]}}");
+    ruler
+        .context
+        .sender
+        .apply(tricord_alertmanager::Config::parse(&alerting, std::path::Path::new("")).unwrap());
+    let shutdown = Shutdown::new();
+    let running = tokio::spawn({
+        let shutdown = shutdown.clone();
+        async move { tokio::join!(ruler.run(shutdown.clone()), ruler.context.sender.run(shutdown)) }
+    });
+
+    let count_sent = || bodies.lock().iter().filter(|body| body.contains("\"Down\"")).count();
+    eventually("the alert", || count_sent() > 0).await;
+    backend.hangs_on_queries.store(true, Ordering::Relaxed);
+    eventually("a blocked query", || backend.hung_queries.load(Ordering::Relaxed) > 0).await;
+    bodies.lock().clear();
+    eventually("the alert to be resent", || count_sent() > 0).await;
+
+    shutdown.trigger();
+    running.await.unwrap();
+}
+
+/// Evaluates a group once, and returns its state.
+async fn evaluate_at(evaluator: &GroupEvaluator, group: &Arc<RuleGroup>, eval_ms: i64) -> Arc<GroupState> {
+    let mut state = Arc::new(GroupState::new(Arc::clone(group), evaluator.context.settings()));
+    let dependencies = RuleDependencies::from_group(group);
+    let mut progress = EvaluationProgress::default();
+    evaluator.evaluate_once(&mut state, &dependencies, eval_ms, false, &mut progress).await.unwrap();
+    state
+}
+
+fn count_alerts(state: &GroupState) -> usize {
+    state.rules().map(|(_, rule)| rule.active_alerts().count()).sum()
+}
+
+#[tokio::test]
+async fn alerts_see_the_samples_of_a_delayed_scheduled_rule() {
+    let rules =
+        "{name: g, rules: [{alert: A, expr: failed > 0}, {alert: B, expr: 'sum_over_time(failed[5m]) > 0'}]}";
+    let (ruler, backend, _, key) = ruler(rules);
+    let report =
+        "{name: report, interval: 1h, rules: [{metrics: failed, delay: 10m, sql: SELECT 7 AS value}]}";
+    let report = Arc::new(RuleGroup::parse(report).unwrap());
+    ruler.context.update_scheduled_metrics(&BTreeMap::from([(key.clone(), report)]));
+
+    let end_ms = now_ms();
+    let samples = [Sample::float(end_ms, 7.0)].into_iter().collect();
+    backend.series.lock().insert(&Labels::from_pairs([("__name__", "failed")]), &samples);
+
+    let group = Arc::new(RuleGroup::parse(rules).unwrap());
+    let evaluator = GroupEvaluator { context: ruler.context.clone(), metrics: GroupMetrics::default(), key };
+    for (minutes, expected) in [(11, 2), (70, 2), (72, 0)] {
+        let state = evaluate_at(&evaluator, &group, end_ms + minutes * 60_000).await;
+        assert_eq!(count_alerts(&state), expected, "after {minutes} minutes");
+    }
+}
+
+#[tokio::test]
+async fn group_in_a_moved_file_keeps_its_pending_alerts() {
+    let rules = "{name: g, rules: [{alert: Down, expr: up == 0, for: 1h}]}";
+    let (ruler, _, groups, key) = ruler(rules);
+    let group = Arc::new(RuleGroup::parse(rules).unwrap());
+    let evaluator = GroupEvaluator { context: ruler.context.clone(), metrics: GroupMetrics::default(), key };
+    evaluate_at(&evaluator, &group, now_ms() - 30_000).await;
+
+    let key = GroupKey { namespace: "moved".to_owned(), ..evaluator.key.clone() };
+    let moved = GroupEvaluator { key, ..evaluator };
+    let schedule = GroupSchedule::new("default", "moved", &group, 60_000);
+    let settings = ruler.context.settings();
+
+    let copy = moved.recover(&group, &settings, &schedule, now_ms()).await.unwrap();
+    assert_eq!(count_alerts(&copy.state), 0, "the alerts belong to the original while it exists");
+
+    groups.set(BTreeMap::from([(moved.key.clone(), Arc::clone(&group))]));
+    let recovered = moved.recover(&group, &settings, &schedule, now_ms()).await.unwrap();
+    assert_eq!(count_alerts(&recovered.state), 1);
+}
+
 #[tokio::test]
 async fn daily_group_recovers_its_missed_evaluation() {
     let rules = "name: g\ninterval: 1d\nrules:\n- {alert: Down, expr: up == 0}\n";
@@ -400,220 +512,91 @@ async fn daily_group_recovers_its_missed_evaluation() {
     let evaluator = GroupEvaluator { context: ruler.context.clone(), metrics: GroupMetrics::default(), key };
 
     let eval_ms = schedule.at_or_before(now_ms());
-    let mut state = Arc::new(GroupState::new(group.clone(), settings.clone()));
-    let dependencies = RuleDependencies::from_group(&group);
-    let mut progress = EvaluationProgress::default();
-    evaluator.evaluate_once(&mut state, &dependencies, eval_ms, false, &mut progress).await.unwrap();
+    evaluate_at(&evaluator, &group, eval_ms).await;
 
     let restart_ms = schedule.after(eval_ms) + 60_000;
     let recovered = evaluator.recover(&group, &settings, &schedule, restart_ms).await.unwrap();
     assert_eq!(recovered.stored_until_ms, eval_ms);
 }
 
-/// Evaluates the group once and returns the notifications.
-async fn evaluate_and_notify(
-    fixture: &(Ruler, Arc<MemoryBackend>, Arc<StaticGroups>, GroupKey),
-    assignments: &mut IncidentAssignments,
-) -> Vec<Notification> {
-    evaluate_and_notify_at(fixture, assignments, now_ms()).await
-}
-
-async fn evaluate_and_notify_at(
-    (ruler, _, _, key): &(Ruler, Arc<MemoryBackend>, Arc<StaticGroups>, GroupKey),
-    assignments: &mut IncidentAssignments,
-    time_ms: i64,
-) -> Vec<Notification> {
-    let group = ruler.context.groups.all().await.unwrap().groups[key].clone();
-    let evaluator =
-        GroupEvaluator { context: ruler.context.clone(), metrics: GroupMetrics::default(), key: key.clone() };
-    let mut state = Arc::new(GroupState::new(group.clone(), ruler.context.settings()));
-    let dependencies = RuleDependencies::from_group(&group);
-    evaluator
-        .evaluate_once(&mut state, &dependencies, time_ms, false, &mut EvaluationProgress::default())
-        .await
-        .unwrap();
-    let (state, settings) = (Arc::make_mut(&mut state), ruler.context.settings());
-    ruler.enricher.enriched_notifications(&evaluator, state, assignments, &settings, time_ms).await
-}
-
-const DOWN_ALERT_GROUP: &str =
-    "name: g\nrules: [{alert: Down, expr: up == 0, annotations: {log_lines: mine}}]\n";
-
 #[tokio::test]
-async fn alerts_get_incident_labels_and_hints() {
-    let service = ServiceAnnotations {
-        service: "shop".to_owned(),
-        owner: "Shop team".to_owned(),
-        ..ServiceAnnotations::default()
-    };
-    let config = Config { incidents: true, services: vec![service], ..Config::default() };
-    let fixture = ruler_with(&config, DOWN_ALERT_GROUP);
-    let sent = evaluate_and_notify(&fixture, &mut IncidentAssignments::default()).await;
-    let [Notification { labels, annotations, .. }] = sent.as_slice() else { panic!("{sent:?}") };
-    assert_eq!((labels["incident"].as_str(), labels["incident_role"].as_str()), ("bank", "symptom"));
-    assert_eq!(
-        (annotations["incident_cause"].as_str(), annotations["owner"].as_str()),
-        ("bank", "Shop team")
-    );
-    assert_eq!(annotations["trace_url"], "/api/v1/traces/abc/analysis");
-    assert_eq!(annotations["recent_changes"], "bank changed to version 2 within the last hour");
-    assert_eq!(annotations["log_lines"], "mine", "the rule's annotation takes precedence");
-    // An alert with a `pod` label belongs to the service that runs in the pod.
-    let pod = "name: g\nrules: [{alert: Down, expr: up == 0, labels: {pod: bank-1, job: kubernetes}}]\n";
-    let pod_fixture = ruler_with(&config, pod);
-    let sent = evaluate_and_notify(&pod_fixture, &mut IncidentAssignments::default()).await;
-    assert_eq!(
-        (sent[0].labels["incident"].as_str(), sent[0].labels["incident_role"].as_str()),
-        ("bank", "cause")
-    );
-    // The incident labels are stored for the next ruler, but not in `ALERTS`.
-    assert_eq!(fixture.1.count("tricord_alert_incident{incident=\"bank\",job=\"shop\"}"), 1);
-    assert_eq!(fixture.1.count("ALERTS{incident!=\"\"}"), 0);
-}
-
-#[tokio::test]
-async fn only_firing_alerts_have_log_lines() {
-    let config = Config { log_lines: 1, ..Config::default() };
-    let (ruler, .., key) = ruler_with(&config, "name: g\nrules: [{alert: Down, expr: up == 0}]\n");
-    let group = ruler.context.groups.all().await.unwrap().groups[&key].clone();
+async fn next_ruler_takes_over_the_alerts_that_a_catch_up_has_not_sent() {
+    let rules = "name: g\ninterval: 1m\nrules:\n- {alert: Down, expr: up == 0}\n";
+    let (ruler, _, _, key) = ruler(rules);
+    let group = Arc::new(RuleGroup::parse(rules).unwrap());
+    let settings = ruler.context.settings();
+    let schedule = GroupSchedule::new("default", "file", &group, 60_000);
     let evaluator = GroupEvaluator { context: ruler.context.clone(), metrics: GroupMetrics::default(), key };
     let dependencies = RuleDependencies::from_group(&group);
-    let settings = ruler.context.settings();
-    let mut state = Arc::new(GroupState::new(group, ruler.context.settings()));
-    let mut assignments = IncidentAssignments::default();
 
-    // The series ends after two minutes.
-    for (offset_ms, expected) in [(0, Some("no money")), (61_000, Some("no money")), (600_000, None)] {
-        let time_ms = now_ms() + offset_ms;
-        let progress = &mut EvaluationProgress::default();
-        evaluator.evaluate_once(&mut state, &dependencies, time_ms, false, progress).await.unwrap();
+    // The alert fires and ends within these evaluations.
+    let first_ms = schedule.at_or_before(now_ms() - 310_000);
+    let times_ms: Vec<i64> = (0..16).map(|step| first_ms + step * 60_000).collect();
+    let mut state = Arc::new(GroupState::new(group.clone(), settings.clone()));
+    evaluator.evaluate_range(&mut state, &dependencies, &times_ms, false).await.unwrap();
 
-        let state = Arc::make_mut(&mut state);
-        let sent = ruler
-            .enricher
-            .enriched_notifications(&evaluator, state, &mut assignments, &settings, time_ms)
-            .await;
-        assert_eq!(sent[0].annotations.get("log_lines").map(String::as_str), expected);
-        assert!(sent[0].annotations.contains_key("logs_url"));
+    let recovered = evaluator.recover(&group, &settings, &schedule, times_ms[15]).await.unwrap();
+    let mut state = Arc::new(recovered.state);
+    evaluator.evaluate_range(&mut state, &dependencies, &times_ms[1..], true).await.unwrap();
+    let sent = Arc::make_mut(&mut state).take_due_notifications(times_ms[15]);
+    assert!(sent.len() == 1 && sent[0].ends_at_ms > times_ms[15], "{sent:?}");
+}
+
+#[tokio::test]
+async fn next_ruler_ends_the_series_and_alerts_that_its_replay_lacks() {
+    let rules = "name: g\ninterval: 10s\nrules:\n- {record: errors, expr: none}\n\
+                 - {alert: Recorded, expr: errors > 0}\n- {alert: Late, expr: none}\n";
+
+    for is_completed in [true, false] {
+        let (ruler, backend, _, key) = ruler(rules);
+        let group = Arc::new(RuleGroup::parse(rules).unwrap());
+        let settings = ruler.context.settings();
+        let schedule = GroupSchedule::new("default", "file", &group, 60_000);
+        let evaluator =
+            GroupEvaluator { context: ruler.context.clone(), metrics: GroupMetrics::default(), key };
+        let dependencies = RuleDependencies::from_group(&group);
+        let first_ms = schedule.at_or_before(now_ms() - 60_000);
+        let times_ms: Vec<i64> = (0..4).map(|step| first_ms + step * 10_000).collect();
+
+        // The third evaluation has a correction and a late alert.
+        let mut state = Arc::new(GroupState::new(group.clone(), settings.clone()));
+        let completed_ms = &times_ms[..2 + usize::from(is_completed)];
+        evaluator.evaluate_range(&mut state, &dependencies, completed_ms, false).await.unwrap();
+        let late =
+            Labels::from_pairs([("__name__", "ALERTS"), ("alertname", "Late"), ("alertstate", "firing")]);
+        let sample = Sample::float(state.query_time_ms(times_ms[2]), 1.0);
+        let samples = vec![(Labels::from_pairs([("__name__", "errors")]), sample.clone()), (late, sample)];
+        evaluator.write(samples).await.unwrap();
+
+        let recovered = evaluator.recover(&group, &settings, &schedule, now_ms()).await.unwrap();
+        let mut state = Arc::new(recovered.state);
+        for eval_ms in &times_ms[1..] {
+            let is_stored = *eval_ms <= recovered.stored_until_ms;
+            let progress = &mut EvaluationProgress::default();
+            evaluator.evaluate_once(&mut state, &dependencies, *eval_ms, is_stored, progress).await.unwrap();
+        }
+
+        assert_eq!((backend.count("errors"), backend.count("ALERTS")), (0, 0));
+        let sent = Arc::make_mut(&mut state).take_due_notifications(times_ms[3]);
+        let late = sent.iter().find(|alert| alert.labels.get("alertname") == Some("Late")).unwrap();
+        assert_eq!(late.ends_at_ms, times_ms[3]);
     }
 }
 
 #[tokio::test]
-async fn first_notification_names_the_cause_of_its_own_fault() {
-    let pending = "name: g\nrules: [{alert: Slow, expr: up == 0, for: 20s}]\n";
+async fn first_recount_finds_the_events_that_earlier_samples_lack() {
+    let (ruler, _, _, key) = ruler(DOWN_ALERT_GROUP);
+    let ledger = Ledger::new(&key, "errors", &BTreeMap::new(), "");
+    let evaluator = GroupEvaluator { context: ruler.context.clone(), metrics: GroupMetrics::default(), key };
+    let (series, time_ms) = (Labels::from_pairs([("__name__", "errors")]), now_ms());
+    evaluator.write(vec![(series.clone(), Sample::float(time_ms - 20_000, 1.0))]).await.unwrap();
 
-    // The analysis of an earlier alert blames mail. The failing calls lead to bank.
-    for (analysis_age_ms, cause) in [(0, "mail"), (4 * 60_000, "bank")] {
-        let fixture = ruler_with(&Config::default(), pending);
-        let assignments = &mut IncidentAssignments::default();
-        assert!(evaluate_and_notify_at(&fixture, assignments, now_ms() - analysis_age_ms).await.is_empty());
-        eventually("the analysis", || fixture.1.has_ranked.load(Ordering::Relaxed)).await;
-
-        let group = RuleGroup::parse(DOWN_ALERT_GROUP).unwrap();
-        fixture.2.put(fixture.3.clone(), Some(group), &Precondition::Unconditional).await.unwrap();
-        let sent = evaluate_and_notify(&fixture, assignments).await;
-        assert_eq!(sent[0].annotations["incident_cause"], cause);
-    }
-}
-
-#[tokio::test]
-async fn ranking_for_a_pending_alert_decides_the_incident() {
-    let pending = "name: g\nrules: [{alert: Slow, expr: up == 0, for: 20s}]\n";
-    let fixture = ruler_with(&Config { incidents: true, ..Config::default() }, pending);
-    assert!(evaluate_and_notify(&fixture, &mut IncidentAssignments::default()).await.is_empty());
-    // The runtime has one thread, so the result is cached before this task sees the flag.
-    eventually("the analysis", || fixture.1.has_ranked.load(Ordering::Relaxed)).await;
-    let group = RuleGroup::parse(DOWN_ALERT_GROUP).unwrap();
-    fixture.2.put(fixture.3.clone(), Some(group), &Precondition::Unconditional).await.unwrap();
-    let sent = evaluate_and_notify(&fixture, &mut IncidentAssignments::default()).await;
-    let [Notification { labels, annotations, .. }] = sent.as_slice() else { panic!("{sent:?}") };
-    assert_eq!((labels["incident"].as_str(), labels["incident_role"].as_str()), ("mail", "symptom"));
-    assert_eq!(annotations["incident_evidence"], r#"mail logs "…" often"#);
-}
-
-#[tokio::test]
-async fn listed_alerts_get_their_service_and_current_incident() {
-    let service = ServiceAnnotations {
-        service: "shop".to_owned(),
-        owner: "Shop team".to_owned(),
-        ..ServiceAnnotations::default()
-    };
-    let (ruler, backend, ..) =
-        ruler_with(&Config { services: vec![service], log_lines: 1, ..Config::default() }, DOWN_ALERT_GROUP);
-    let tenants = [Tenant::default()];
-    let active_at = tricord_model::format_timestamp(now_ms() - 3_600_000);
-    let mut alerts = [
-        json!({ "labels": { "alertname": "Down", "job": "shop" }, "annotations": {}, "activeAt": active_at }),
-        json!({ "labels": { "alertname": "Watchdog" }, "annotations": {}, "activeAt": active_at }),
-    ];
-    api::add_incidents(&ruler.enricher, &tenants, &mut alerts, now_ms()).await;
-    assert_eq!(alerts[0]["service"], json!({ "service": "shop" }));
-    assert_eq!(alerts[0]["annotations"], json!({ "owner": "Shop team" }));
-    // The failing calls lead to `bank`, which is not reported as the cause.
-    assert_eq!(alerts[0]["incident"], json!({ "id": "bank", "analyzing": true }));
-    assert_eq!(alerts[1]["incident"], json!({ "id": "Watchdog" }));
-    assert!(alerts[1]["service"].is_null());
-    // The first request starts an analysis, and a later request uses its result.
-    eventually("the analysis", || backend.has_ranked.load(Ordering::Relaxed)).await;
-    api::add_incidents(&ruler.enricher, &tenants, &mut alerts, now_ms()).await;
-    let cause = json!({ "service": "mail" });
-    let evidence = r#"mail logs "user "a" is locked" often"#;
-    let expected = json!({ "id": "mail", "role": "symptom", "cause": cause, "evidence": evidence });
-    assert_eq!(alerts[0]["incident"], expected);
-}
-
-#[tokio::test]
-async fn notifier_gets_relabeled_alerts_with_a_link_to_the_rule_labels() {
-    let fixture = ruler(DOWN_ALERT_GROUP);
-    let (enricher, sender) = (&fixture.0.enricher, &fixture.0.context.sender);
-    let config = "global: {external_labels: {site: east}}";
-    sender.apply(tricord_alertmanager::Config::parse(config, std::path::Path::new("")).unwrap());
-    let mut sent = evaluate_and_notify(&fixture, &mut IncidentAssignments::default()).await;
-    (sent[0].tenant, sent[0].starts_at_ms) = (Tenant::new("pay").unwrap(), 3_600_005);
-    let alert = enricher.to_incoming_alerts(sent.clone(), sender, "http://t.example/").remove(0);
-    assert_eq!((alert.labels["site"].as_str(), alert.labels["tricord_tenant"].as_str()), ("east", "pay"));
-    assert_eq!(
-        alert.annotations["investigate_url"],
-        "http://t.example/ui/investigate?alert=%7B%22alertname%22%3A%22Down%22%2C%22job%22%3A%22shop%22%7D\
-         &fired=3600005&from=5&to=now&tenant=pay"
-    );
-    sent[0].labels.insert("query".to_owned(), "x".repeat(2_000));
-    assert!(!enricher.to_incoming_alerts(sent, sender, "")[0].annotations.contains_key("investigate_url"));
-}
-
-#[tokio::test]
-async fn posted_alerts_get_a_context_and_later_the_cause() {
-    let (ruler, backend, ..) = ruler(DOWN_ALERT_GROUP);
-    let (lookup, tenant) = (ruler.incident_lookup("http://t.example"), Tenant::default());
-    let alerts = [("alertname", "Watchdog"), ("job", "shop")].map(|(name, value)| NotifiedAlert {
-        labels: [(name.to_owned(), value.to_owned())].into(),
-        starts_at_ms: now_ms(),
-        ..NotifiedAlert::default()
-    });
-    let services = lookup.find_services(&tenant, &alerts).await;
-    assert_eq!(services, BTreeSet::from([service("bank"), service("shop")]));
-    eventually("the analysis", || backend.has_ranked.load(Ordering::Relaxed)).await;
-    let context = lookup.describe(&tenant, &alerts).await;
-    assert_eq!([context.service, context.cause, context.owner], ["shop", "mail", "Tagged team"]);
-    assert_eq!(context.recent_changes, "bank changed to version 2 within the last hour");
-    assert!(context.investigate_url.starts_with("http://t.example/ui/investigate?service=shop&from="));
-    let context = lookup.describe(&tenant, &alerts[..1]).await;
-    assert!(context.service.is_empty() && context.investigate_url.contains("Watchdog"), "{context:?}");
-}
-
-#[tokio::test]
-async fn alerts_are_sent_when_hint_lookups_hang() {
-    let fixture = ruler_with(&Config { incidents: true, ..Config::default() }, DOWN_ALERT_GROUP);
-    fixture.1.hangs_on_lookups.store(true, Ordering::Relaxed);
-    let sent = tokio::time::timeout(
-        TEST_TIMEOUT,
-        evaluate_and_notify(&fixture, &mut IncidentAssignments::default()),
-    )
-    .await
-    .unwrap();
-    assert_eq!((sent.len(), sent[0].labels["incident"].as_str()), (1, "bank"));
-    // With incidents and hints disabled, alerts are the same as in Prometheus.
-    let fixture = ruler_with(&Config { hints: false, ..Config::default() }, DOWN_ALERT_GROUP);
-    let sent = evaluate_and_notify(&fixture, &mut IncidentAssignments::default()).await;
-    assert_eq!((sent[0].labels.len(), sent[0].annotations.len()), (2, 1), "{sent:?}");
+    // Five events precede the rule's first sample, and three follow it.
+    let recounts =
+        Recount::plan(&evaluator, &ledger, time_ms - 30_000, time_ms, 10_000, 300_000).await.unwrap();
+    let totals = |open: f64| BTreeMap::from([(series.clone(), Totals { settling: 0.0, open })]);
+    let mut totals = [5.0, 8.0].map(totals).into_iter();
+    let read_totals = |_: Recount| std::future::ready(Ok(totals.next().unwrap()));
+    let corrections = Recount::find_corrections(recounts, &evaluator, &ledger, read_totals).await.unwrap();
+    assert_eq!(corrections, BTreeMap::from([(series, 2.0)]));
 }

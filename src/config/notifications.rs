@@ -1,9 +1,9 @@
 //! Reads the files of `--alertmanager-config` and `--on-call-config`, and the files that they reference.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, Result, anyhow, bail, ensure};
+use anyhow::{Context, Result, anyhow, ensure};
 use serde::Deserialize;
 use tricord_model::Tenant;
 use tricord_notifications::{ConfigSource, TenantConfig, template_patterns};
@@ -23,12 +23,12 @@ pub(crate) type NotificationFiles = WatchedFile<NotificationTexts>;
 #[derive(Clone, PartialEq)]
 pub(crate) struct NotificationTexts(BTreeMap<Tenant, TenantTexts>);
 
-/// The contents of one tenant's files.
+/// The contents of one tenant's files. It has at least one of the two.
 #[derive(Clone, PartialEq)]
 struct TenantTexts {
-    alertmanager_path: PathBuf,
+    alertmanager_path: Option<PathBuf>,
     on_call_path: Option<PathBuf>,
-    alertmanager: ConfigSource,
+    alertmanager: Option<ConfigSource>,
     /// The file name and text of each template file.
     templates: Vec<(String, String)>,
     on_call: Option<ConfigSource>,
@@ -46,13 +46,14 @@ pub(crate) fn open(settings: &Settings) -> Result<Option<NotificationFiles>> {
 /// Separates the files by tenant, so that an invalid one blocks only its own tenant's reloads.
 pub(crate) fn split_by_tenant(files: NotificationFiles) -> Vec<NotificationFiles> {
     let split = |((tenant, texts), config): ((Tenant, TenantTexts), TenantConfig)| {
-        let on_call =
-            texts.on_call_path.as_ref().map(|path| format!(",{ON_CALL_PREFIX}{tenant}@{}", path.display()));
-        let entries =
-            format!("{tenant}@{}{}", texts.alertmanager_path.display(), on_call.unwrap_or_default());
+        let paths = [("", &texts.alertmanager_path), (ON_CALL_PREFIX, &texts.on_call_path)];
+        let entries: Vec<String> = paths
+            .into_iter()
+            .filter_map(|(prefix, path)| Some(format!("{prefix}{tenant}@{}", path.as_ref()?.display())))
+            .collect();
 
         WatchedFile {
-            path: entries.into(),
+            path: entries.join(",").into(),
             content: NotificationTexts([(tenant.clone(), texts)].into()),
             parsed: [(tenant, config)].into(),
         }
@@ -62,7 +63,7 @@ pub(crate) fn split_by_tenant(files: NotificationFiles) -> Vec<NotificationFiles
 
 /// Reads and validates the files of one tenant.
 pub(crate) fn load_tenant_config(alertmanager: &Path, on_call: Option<&Path>) -> Result<TenantConfig> {
-    TenantTexts::read(alertmanager, on_call)?.parse()
+    TenantTexts::read(Some(alertmanager), on_call)?.parse()
 }
 
 impl FileContent for NotificationTexts {
@@ -72,7 +73,8 @@ impl FileContent for NotificationTexts {
     fn shared_digest(&self) -> Option<(String, u64)> {
         let texts = self.0.iter().map(|(tenant, texts)| {
             let on_call = texts.on_call.as_ref().map(|source| &source.text);
-            (tenant, &texts.alertmanager.text, &texts.templates, on_call, &texts.link_secret)
+            let alertmanager = texts.alertmanager.as_ref().map_or("", |source| source.text.as_str());
+            (tenant, alertmanager, &texts.templates, on_call, &texts.link_secret)
         });
         Some(("alertmanager_config".to_owned(), digest(Vec::from_iter(texts))))
     }
@@ -92,16 +94,16 @@ impl FileContent for NotificationTexts {
                  TENANT@FILE"
             );
         }
-        if let Some(tenant) = on_call_paths.keys().find(|tenant| !alertmanager_paths.contains_key(*tenant)) {
-            bail!(
-                "tenant {tenant} has an on-call file but no receivers; set --alertmanager-config {tenant}@FILE"
-            );
-        }
+
+        let names: BTreeSet<&Tenant> = alertmanager_paths.keys().chain(on_call_paths.keys()).collect();
         let mut tenants = BTreeMap::new();
-        for (tenant, path) in alertmanager_paths {
-            let texts = TenantTexts::read(path, on_call_paths.get(&tenant).copied())
-                .with_context(|| format!("tenant {tenant}"))?;
-            tenants.insert(tenant, texts);
+        for tenant in names {
+            let texts = TenantTexts::read(
+                alertmanager_paths.get(tenant).copied(),
+                on_call_paths.get(tenant).copied(),
+            )
+            .with_context(|| format!("tenant {tenant}"))?;
+            tenants.insert(tenant.clone(), texts);
         }
         Ok(Self(tenants))
     }
@@ -122,13 +124,15 @@ impl FileContent for NotificationTexts {
 }
 
 impl TenantTexts {
-    fn read(alertmanager_path: &Path, on_call_path: Option<&Path>) -> Result<Self> {
-        let alertmanager = read_source(alertmanager_path)?;
-        let templates =
-            read_templates(&alertmanager).with_context(|| alertmanager_path.display().to_string())?;
+    fn read(alertmanager_path: Option<&Path>, on_call_path: Option<&Path>) -> Result<Self> {
+        let alertmanager = alertmanager_path.map(read_source).transpose()?;
+        let templates = match alertmanager.as_ref().zip(alertmanager_path) {
+            Some((source, path)) => read_templates(source).with_context(|| path.display().to_string())?,
+            None => Vec::new(),
+        };
         let on_call = on_call_path.map(read_source).transpose()?;
         Ok(Self {
-            alertmanager_path: alertmanager_path.to_owned(),
+            alertmanager_path: alertmanager_path.map(Path::to_owned),
             on_call_path: on_call_path.map(Path::to_owned),
             link_secret: on_call.as_ref().and_then(read_link_secret),
             alertmanager,
@@ -138,13 +142,17 @@ impl TenantTexts {
     }
 
     fn parse(&self) -> Result<TenantConfig> {
-        TenantConfig::parse(&self.alertmanager, &self.templates, self.on_call.as_ref()).map_err(|message| {
+        let parse_with = |on_call: Option<&ConfigSource>| match &self.alertmanager {
+            Some(alertmanager) => Some(TenantConfig::parse(alertmanager, &self.templates, on_call)),
+            None => on_call.map(TenantConfig::parse_on_call),
+        };
+
+        parse_with(self.on_call.as_ref()).context("no file")?.map_err(|message| {
             // The on-call file is at fault if the configuration is valid without it.
-            let invalid_path = match &self.on_call_path {
-                Some(path) if TenantConfig::parse(&self.alertmanager, &self.templates, None).is_ok() => path,
-                _ => &self.alertmanager_path,
-            };
-            anyhow!("{}: {message}", invalid_path.display())
+            let is_valid_alone = parse_with(None).is_none_or(|result| result.is_ok());
+            let path =
+                self.on_call_path.as_deref().filter(|_| is_valid_alone).or(self.alertmanager_path.as_deref());
+            anyhow!("{}: {message}", path.unwrap_or(Path::new("")).display())
         })
     }
 }
@@ -204,14 +212,15 @@ templates: ['t/*']
         std::fs::write(dir.path().join("o.yaml"), "people: {substitute: {receivers: [team]}}").unwrap();
         std::fs::write(dir.path().join("bad.yaml"), "people: 1").unwrap();
         assert!(open_in(dir.path(), &[], &[]).unwrap().is_none());
-        let files = open_in(dir.path(), &["DIR/a.yaml", "shop@DIR/a.yaml"], &["shop@DIR/o.yaml"]);
+        let files =
+            open_in(dir.path(), &["DIR/a.yaml", "shop@DIR/a.yaml"], &["shop@DIR/o.yaml", "bank@DIR/o.yaml"]);
         let configs = files.unwrap().unwrap().parsed;
         let people: Vec<_> =
             configs.iter().map(|(tenant, config)| (tenant.as_str(), config.on_call.people.len())).collect();
-        assert_eq!(people, [("default", 0), ("shop", 1)]);
+        assert_eq!(people, [("bank", 1), ("default", 0), ("shop", 1)]);
         for (alertmanager, on_call, expected) in [
             (&["DIR/a.yaml", "default@DIR/a.yaml"][..], &[][..], "several files for tenant default"),
-            (&["DIR/a.yaml"], &["shop@DIR/o.yaml"], "--alertmanager-config shop@FILE"),
+            (&[], &["DIR/bad.yaml"], "bad.yaml: invalid on-call file"),
             (&["shop@DIR/missing.yaml"], &[], "tenant shop: cannot read"),
             (&["DIR/a.yaml"], &["DIR/bad.yaml"], "bad.yaml: invalid on-call file"),
         ] {
@@ -228,7 +237,7 @@ templates: ['t/*']
         std::fs::write(&on_call, "link_secret_file: key\npeople: {}").unwrap();
         let [before, same, after] = ["one", "one", "two"].map(|text| {
             std::fs::write(&secret, text).unwrap();
-            TenantTexts::read(&alertmanager, Some(on_call.as_path())).unwrap()
+            TenantTexts::read(Some(alertmanager.as_path()), Some(on_call.as_path())).unwrap()
         });
         assert!(before == same && before != after);
     }

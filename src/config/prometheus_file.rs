@@ -17,7 +17,7 @@ use serde::de::DeserializeOwned;
 use tricord_http_client::redact_value;
 use tricord_ingester::ScrapeConfig;
 use tricord_model::{HumanDuration, Tenant};
-use tricord_ruler::{GroupMap, parse_rule_files};
+use tricord_ruler::{GroupMap, check_rule_reload, parse_rule_files};
 use tricord_rules::RuleGroup;
 
 use self::required_settings::{RequiredSetting, ServerSections};
@@ -281,6 +281,15 @@ pub(crate) struct PrometheusRulesContent {
     tenant: Tenant,
     defaults: RuleDefaults,
     files: ReferencedFiles,
+    /// Whether the file says `rule_files: []`.
+    has_empty_list: bool,
+}
+
+impl PrometheusRulesContent {
+    fn texts(&self) -> BTreeMap<(Tenant, PathBuf), String> {
+        let texts = self.files.texts.iter();
+        texts.map(|(path, text)| ((self.tenant.clone(), path.clone()), text.clone())).collect()
+    }
 }
 
 impl FileContent for PrometheusRulesContent {
@@ -296,13 +305,23 @@ impl FileContent for PrometheusRulesContent {
         let main = PrometheusText::read(setting)?;
         let references = main.references()?;
         let files = main.read_matching(&references.rule_files)?;
-        Ok(Self { tenant: main.tenant, defaults: references.global, files })
+        let has_empty_list = references.rule_files.is_empty() && main.text.contains("rule_files: []");
+        Ok(Self { tenant: main.tenant, defaults: references.global, files, has_empty_list })
+    }
+
+    fn check_reload(&self, current: &Self) -> Result<()> {
+        if let Some(path) = self.files.missing.iter().find(|path| current.files.texts.contains_key(*path)) {
+            bail!("{} has disappeared; to remove its rules, remove it from rule_files", path.display());
+        }
+        if !self.has_empty_list {
+            check_rule_reload(&current.texts(), &self.texts())
+                .context("rules would be lost; to load no rule files, write `rule_files: []`")?;
+        }
+        Ok(())
     }
 
     fn parse(&self) -> Result<Self::ParsedConfig> {
-        let texts = self.files.texts.iter();
-        let texts = texts.map(|(path, text)| ((self.tenant.clone(), path.clone()), text.clone())).collect();
-        let mut groups = parse_rule_files(&texts)?;
+        let mut groups = parse_rule_files(&self.texts())?;
         for group in groups.values_mut() {
             self.defaults.apply(Arc::make_mut(group));
         }
@@ -373,6 +392,21 @@ mod tests {
             .map(|(key, group)| (key.tenant.as_str(), group.interval_ms, group.query_offset_ms))
             .collect();
         assert_eq!(found, [("shop", Some(5_000), Some(2_000)), ("shop", Some(7_000), Some(1_000))]);
+    }
+
+    #[test]
+    fn reload_keeps_rules_that_disappear_by_accident() {
+        let dir = tempfile::tempdir().unwrap();
+        let read = |name: &str, text: &str| {
+            std::fs::write(dir.path().join(name), text).unwrap();
+            PrometheusRulesContent::read(&dir.path().join("p.yml")).unwrap()
+        };
+        read("p.yml", "rule_files: [rules.yml]");
+        let current = read("rules.yml", "groups: [{name: a, rules: [{record: a, expr: up}]}]");
+
+        assert!(read("rules.yml", "").check_reload(&current).is_err());
+        assert!(read("p.yml", "global: {}").check_reload(&current).is_err());
+        assert!(read("p.yml", "rule_files: []").check_reload(&current).is_ok());
     }
 
     #[test]

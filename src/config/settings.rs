@@ -104,7 +104,8 @@ pub struct Settings {
     /// sampling rates served to SDKs. Reloaded on change.
     #[schemars(extend("x-value" = "FILE"))]
     pub(crate) trace_rules: PathBuf,
-    /// How long all traces are kept before trace_rules samples them; 0 disables sampling of stored traces.
+    /// How long all traces are kept before trace_rules samples them, at least 1d; 0 disables sampling of stored
+    /// traces.
     pub(crate) traces_full_retention: HumanDuration,
     /// Prometheus configuration file (prometheus.yml). Ingesters scrape its jobs, and query proxies apply its
     /// rule_files, alerting and external_labels. Prefix the path with TENANT@ to assign it to a tenant.
@@ -127,9 +128,8 @@ pub struct Settings {
     /// assign it to a tenant. All query proxies need the same files. Reloaded on change.
     #[schemars(extend("x-value" = "FILE,…"))]
     pub(crate) alertmanager_config: Vec<String>,
-    /// YAML files with on-call schedules, escalation chains and remediation hooks. One file per tenant, which
-    /// also needs a file in alertmanager_config; prefix a path with TENANT@ to assign it to a tenant. Reloaded
-    /// on change.
+    /// YAML files with on-call schedules, escalation chains and remediation hooks. One file per tenant; prefix a
+    /// path with TENANT@ to assign it to a tenant. Reloaded on change.
     #[schemars(extend("x-value" = "FILE,…"))]
     pub(crate) on_call_config: Vec<String>,
     /// File with the key that encrypts the secrets of the receivers and scrape jobs which are added in the web UI. All
@@ -220,7 +220,8 @@ pub struct Settings {
     /// Memory limit for data and requests, such as 4GiB or 500MiB; auto uses half of the machine's memory.
     #[schemars(with = "ByteSize")]
     pub(crate) memory_limit: MemoryLimit,
-    /// Enable self-monitoring, which stores Tricord's own metrics, traces and logs in the tenant `tricord`.
+    /// Enable self-monitoring, which stores Tricord's own metrics, traces and logs in the tenant `tricord`, and
+    /// evaluates the provided alerts.
     pub(crate) own_telemetry: bool,
     /// Interval between writes of self-monitoring data.
     pub(crate) own_telemetry_interval: HumanDuration,

@@ -1,5 +1,5 @@
-//! Stores which retention class each tenant has. Data expires with the class in which it was flushed, so a wrong
-//! assignment must not reach flushes before the grace period has ended.
+//! Stores which retention class each tenant has. A wrong assignment must not shorten the retention of any data
+//! before the grace period has ended.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime};
@@ -126,8 +126,8 @@ fn restore_class(
             previous = %previous.name,
             class = %configured.name,
             period = %configured.period,
-            "retention class has changed; data expires with the class in which it is flushed, and flushes use a \
-             shorter class after querier.retention_grace"
+            "retention class has changed; a longer class also keeps the stored data, and a shorter class applies on \
+             disk after querier.retention_grace"
         );
         return Ok(false);
     }

@@ -9,11 +9,11 @@ use tricord_auth::CredentialLastUse;
 use tricord_ingester::Ingester;
 use tricord_metadata_client::{ClusterHandle, CredentialUse, DiskProbe, HeartbeatReport, NodeAddress};
 use tricord_model::NodeId;
-use tricord_setup::SecretKeyFile;
 
 use crate::server::ProcessRole;
 use crate::server::exposure::ExposureMonitor;
 use crate::server::process::ProcessContext;
+use crate::server::setup::StoredSetup;
 
 #[derive(Clone, Debug, Hash, PartialEq, Eq, EncodeLabelSet)]
 struct CredentialLabels {
@@ -22,18 +22,22 @@ struct CredentialLabels {
 }
 
 /// Sends a heartbeat to the metadata group every few seconds until shutdown.
-pub(crate) fn start(
+pub(super) fn start(
     role: ProcessRole,
     process: &mut ProcessContext,
     cluster: ClusterHandle,
     address: NodeAddress,
     ingester: Arc<Ingester>,
-    key_file: Arc<SecretKeyFile>,
+    setup: StoredSetup,
 ) {
     let last_used: Family<CredentialLabels, Gauge> = process.metrics.family(
         "tricord_credential_last_used_timestamp_seconds",
         "Time of the last authentication with a credential, by user or token name and the prefix of the \
          token's hash",
+    );
+    let is_unusable = process.metrics.gauge(
+        "tricord_stored_setup_unusable",
+        "Whether this process cannot use a stored receiver or scrape job",
     );
 
     let digests = process.setting_digests.clone();
@@ -44,6 +48,8 @@ pub(crate) fn start(
     let client_auth = process.client_auth.clone();
     let shutdown = process.frontend_shutdown.clone();
     let report = move || {
+        is_unusable.set(i64::from(setup.has_unusable_entries()));
+
         let last_uses = client_auth.last_uses();
         for CredentialLastUse { name, secret_id, last_used_s } in &last_uses {
             let label = CredentialLabels { name: name.clone(), secret: secret_id.clone() };
@@ -64,7 +70,7 @@ pub(crate) fn start(
                 .check()
                 .into_iter()
                 .chain(exposure.check_sign_in())
-                .chain(key_file.warning())
+                .chain(setup.warnings())
                 .map(str::to_owned)
                 .collect(),
             ..HeartbeatReport::default()

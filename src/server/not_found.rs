@@ -8,6 +8,7 @@ use crate::server::role::ProcessRole;
 const QUERY_PATH_PREFIXES: [&str; 7] =
     ["/api/v1/", "/prometheus/", "/tempo/", "/jaeger/", "/mcp", "/querier.v1.", "/pyroscope/render"];
 const NOTIFICATION_PATH_PREFIXES: [&str; 3] = ["/alertmanager/", "/api/v1/on-call/", "/on-call/"];
+const JOB_PATH_PREFIXES: [&str; 2] = ["/api/v1/heartbeats/", "/metrics/job"];
 /// The paths that an Alertmanager client requests if its URL lacks `/alertmanager`.
 const UNPREFIXED_ALERTMANAGER_PATHS: [&str; 4] =
     ["/api/v2/alerts", "/api/v2/receivers", "/api/v2/silence", "/api/v2/status"];
@@ -25,6 +26,9 @@ pub(crate) async fn not_found(role: ProcessRole, request: Request) -> Response {
     }
 
     let hint = match role {
+        _ if !role.has_ingester() && JOB_PATH_PREFIXES.iter().any(|prefix| path.starts_with(*prefix)) => {
+            "does not handle heartbeats and pushed groups; send the request to an ingester"
+        }
         _ if is_write => "does not accept writes; send them to an ingester",
         ProcessRole::All | ProcessRole::Proxy if UNPREFIXED_ALERTMANAGER_PATHS.iter().any(has_prefix) => {
             "serves the Alertmanager API under /alertmanager; append that to the client's URL"

@@ -186,11 +186,15 @@ impl ProcessContext {
 
     /// Runs until `shutdown` is triggered or a task fails, then shuts down in stages.
     pub(crate) async fn run(mut self, shutdown: Shutdown) -> Result<()> {
+        let shutdown_requested =
+            self.metrics.gauge("tricord_shutdown_requested", "1 while the process stops because of a signal");
         let result = tokio::select! {
             () = shutdown.cancelled() => Ok(()),
             Some(failed) = first_failure(&mut self.frontend_tasks) => Err(failed),
             Some(failed) = first_failure(&mut self.backend_tasks) => Err(failed),
         };
+        // The last write of self-monitoring includes it, so that `TricordProcessDown` ignores this process.
+        shutdown_requested.set(i64::from(result.is_ok()));
         tracing::info!("shutting down: finishing in-flight requests and flushing data");
         self.frontend_shutdown.trigger();
         drain(&mut self.frontend_tasks, "frontend").await;

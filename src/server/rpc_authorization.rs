@@ -5,7 +5,7 @@ use tricord_auth::{Route, RouteAccess, RouteOption};
 
 /// The roles that may call each method. Any peer with a valid certificate may call a method that is not
 /// listed.
-const ALLOWED_ROLES: [(&str, &[&str]); 43] = [
+const ALLOWED_ROLES: [(&str, &[&str]); 44] = [
     ("/tricord.metadata.v1.Metadata/Heartbeat", &["querier"]),
     ("/tricord.metadata.v1.Metadata/Propose", &["querier"]),
     ("/tricord.metadata.v1.Metadata/Raft", &["metadata", "admin"]),
@@ -30,7 +30,8 @@ const ALLOWED_ROLES: [(&str, &[&str]); 43] = [
     ("/tricord.metadata.v1.Metadata/CommitSpreadStreams", &["ingester"]),
     ("/tricord.metadata.v1.Metadata/ReportHealth", &["ingester", "querier", "proxy"]),
     ("/tricord.metadata.v1.Metadata/Demote", &["admin"]),
-    ("/tricord.metadata.v1.Metadata/ListRecordTenants", &["querier", "proxy", "admin"]),
+    // Ingesters find the tenants with pushed groups.
+    ("/tricord.metadata.v1.Metadata/ListRecordTenants", &["ingester", "querier", "proxy", "admin"]),
     ("/tricord.metadata.v1.Metadata/ImportRecords", &["admin"]),
     ("/tricord.datanode.v1.DataNode/ReadMirror", &["admin"]),
     // All roles write self-monitoring data, and a restore with another shard count writes the backup's records.
@@ -48,6 +49,7 @@ const ALLOWED_ROLES: [(&str, &[&str]); 43] = [
     ("/tricord.datanode.v1.DataNode/Beacon", &["querier"]),
     ("/tricord.datanode.v1.DataNode/Probe", &["ingester", "querier", "proxy"]),
     ("/tricord.datanode.v1.DataNode/Checksum", &["querier"]),
+    ("/tricord.datanode.v1.DataNode/SyncElections", &["querier"]),
     ("/tricord.datanode.v1.DataNode/InstallSnapshot", &["querier"]),
     ("/tricord.datanode.v1.DataNode/Backup", &["admin"]),
     ("/tricord.datanode.v1.DataNode/Restore", &["admin"]),

@@ -6,6 +6,7 @@ mod files;
 mod notification_store;
 mod result_writer;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use tricord_alertmanager::{AlertSender, QueueOptions};
 use tricord_correlation::snapshots::SnapshotQuota;
 use tricord_metadata_client::{ClusterHandle, NodeAddress};
 use tricord_model::Tenant;
-use tricord_notifications::{Notifier, NotifierDeps};
+use tricord_notifications::{Notifier, NotifierDeps, TenantConfig};
 use tricord_proxy::{Proxy, RuleRoutes};
 use tricord_ruler::{ClusterGroupStore, GroupStore, Ruler, RulerDeps};
 use tricord_ruler_backend::{
@@ -97,19 +98,22 @@ pub(super) fn start(
         "" => format!("{scheme}://{}", address.http),
         configured => configured.to_owned(),
     };
-    let store = ClusterStateStore { cluster: cluster.clone(), groups: groups.clone() };
+    let store = ClusterStateStore {
+        cluster: cluster.clone(),
+        groups: groups.clone(),
+        are_receivers_loaded: Arc::clone(&setup.are_receivers_loaded),
+    };
     let notifier = create_notifier(notifications, process, store, &proxy, &ruler, &external_url);
     let ruler = ruler.with_notifier(notifier.clone());
 
     let has_alertmanagers = alerting.is_configured();
-    alerting.watch(process, ruler.clone(), sender, external_url);
+    alerting.watch(process, ruler.clone(), sender.clone(), external_url);
 
     start_inspection(process, &proxy, &ruler, &notifier, address);
 
     let routes = proxy.router(RuleRoutes { router: ruler.routes(), is_editable: groups.is_writable() });
     let routes =
-        routes.merge(setup.start_api(process, cluster, notifier.clone(), groups.unusable_receivers()));
-    let routes = routes.merge(tricord_notifications::routes(notifier, &process.memory, &process.metrics));
+        routes.merge(setup.start_api(process, cluster, notifier, sender, groups.unusable_receivers()));
 
     let shutdown = process.frontend_shutdown.clone();
     process.spawn_frontend(async move {
@@ -179,6 +183,14 @@ fn start_inspection(
     });
 }
 
+/// Fails if changed notification files conflict with the stored state of a tenant.
+async fn check_reload(notifier: Notifier, configs: BTreeMap<Tenant, TenantConfig>) -> Result<()> {
+    for (tenant, config) in configs {
+        notifier.check_reload(&tenant, config).await?;
+    }
+    Ok(())
+}
+
 /// Creates the notifier, and applies its files now and after each change.
 fn create_notifier(
     files: Option<NotificationFiles>,
@@ -203,13 +215,19 @@ fn create_notifier(
 
     if let Some(files) = files {
         let notifier = notifier.clone();
+        let min_incident_severity = process.settings.rules.incident_notifications.min_severity();
         let files = notifications::split_by_tenant(files);
+        let checker = notifier.clone();
         NotificationFiles::watch_all(
             files,
             process,
             "tricord_notifications_config_last_reload_successful",
+            move |configs| check_reload(checker.clone(), configs.clone()),
             move |configs| {
-                configs.into_iter().for_each(|(tenant, config)| notifier.set_config(&tenant, config));
+                for (tenant, mut config) in configs {
+                    config.min_incident_severity = min_incident_severity;
+                    notifier.set_config(&tenant, config);
+                }
             },
         );
     }

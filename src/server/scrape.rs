@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use tokio::sync::watch;
-use tricord_ingester::{Ingester, ScrapeConfig, Scraper, TargetRegistry};
+use tricord_ingester::{Ingester, ScrapeConfig, Scraper, TargetRegistry, publish_pushed_groups};
 use tricord_metadata_client::NodeAddress;
 use tricord_setup::StoredScrapeJobs;
 
@@ -64,6 +64,19 @@ pub(super) fn start(
         Ok(())
     });
     targets
+}
+
+/// Repeats the samples of pushed groups until shutdown.
+pub(super) fn start_publisher(process: &mut ProcessContext, ingester: &Arc<Ingester>, address: &NodeAddress) {
+    let publish = publish_pushed_groups(Arc::clone(ingester), address.http.clone());
+    let shutdown = process.frontend_shutdown.clone();
+    process.spawn_frontend(async move {
+        tokio::select! {
+            () = publish => {}
+            () = shutdown.cancelled() => {}
+        }
+        Ok(())
+    });
 }
 
 /// Returns a receiver of the jobs in `file` together with those of monitors.

@@ -24,14 +24,16 @@ impl<C: FileContent> WatchedFile<C> {
         gauge_name: &str,
         apply: impl FnMut(C::ParsedConfig) + Send + 'static,
     ) {
-        Self::watch_all(vec![self], process, gauge_name, apply);
+        Self::watch_all(vec![self], process, gauge_name, |_| std::future::ready(Ok(())), apply);
     }
 
-    /// Like [`Self::watch`], for files that reload independently and share one metric.
-    pub(crate) fn watch_all(
+    /// Like [`Self::watch`], for files that reload independently and share one metric. `check` can reject a change,
+    /// which is then tried again at every poll.
+    pub(crate) fn watch_all<F: Future<Output = Result<()>> + Send + 'static>(
         files: Vec<Self>,
         process: &mut ProcessContext,
         gauge_name: &str,
+        check: impl Fn(&C::ParsedConfig) -> F + Send + Sync + 'static,
         mut apply: impl FnMut(C::ParsedConfig) + Send + 'static,
     ) {
         let reload_successful = process
@@ -63,7 +65,7 @@ impl<C: FileContent> WatchedFile<C> {
 
                 let mut has_changed = false;
                 for file in &mut active_files {
-                    if let Some(parsed) = file.reload().await {
+                    if let Some(parsed) = file.reload(&check).await {
                         apply(parsed);
                         has_changed = true;
                     }
@@ -91,11 +93,21 @@ struct ActiveFile<C> {
 }
 
 impl<C: FileContent> ActiveFile<C> {
-    /// Returns the parsed file if it has changed and is valid.
-    async fn reload(&mut self) -> Option<C::ParsedConfig> {
+    /// Returns the parsed file if it has changed and is valid, and `check` accepts it.
+    async fn reload<F: Future<Output = Result<()>>>(
+        &mut self,
+        check: &impl Fn(&C::ParsedConfig) -> F,
+    ) -> Option<C::ParsedConfig> {
         let path = self.path.clone();
         let current = self.content.clone();
         let changed = tricord_runtime::blocking(move || read_if_changed(&path, &current)).await;
+        let changed = match changed {
+            Ok(Some((content, parsed))) => {
+                let verdict = check(&parsed);
+                verdict.await.map(|()| Some((content, parsed)))
+            }
+            other => other,
+        };
 
         let file = C::display_path(&self.path);
         let previous_error = self.last_error.take();

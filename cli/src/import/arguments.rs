@@ -19,7 +19,7 @@ const MAX_SLICE: Duration = Duration::from_secs(31 * 86_400);
 
 const HELP: &str = "\
 An interrupted import resumes when you run the same command again. Existing samples are kept, so repeating it is safe.
-The exit code is 1 if the import is incomplete or the server rejected any samples.
+The exit code is 1 if the import is incomplete, or if samples were rejected or are missing when it reads some back.
 
 Examples:
   tricord import tsdb /var/lib/prometheus/snapshots/NAME
@@ -139,6 +139,7 @@ impl ImportOptions {
             dropped_labels: Vec::new(),
             added_labels: self.labels.clone(),
             normalize_bound: self.normalize_buckets.then_some(normalize),
+            ha_replicas: None,
         })
     }
 

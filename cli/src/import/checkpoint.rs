@@ -5,8 +5,9 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, Result, ensure};
 use serde::{Deserialize, Serialize};
 use tricord_import::SourcePosition;
+use tricord_import::probe::ProbeSet;
 
-const MAX_FILE_BYTES: u64 = 1 << 20;
+const MAX_FILE_BYTES: u64 = 16 << 20;
 
 /// The acknowledged progress of an import, including that of earlier runs.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -16,11 +17,23 @@ pub(super) struct ImportState {
     pub(super) rejected: u64,
     /// The first distinct reasons for rejections.
     pub(super) reasons: Vec<String>,
+    /// Identifies the cluster that acknowledged the samples, if it reported that.
+    pub(super) cluster_hash: Option<u32>,
+    /// The acknowledged samples to read back.
+    #[serde(default)]
+    pub(super) probes: ProbeSet,
 }
 
 impl Default for ImportState {
     fn default() -> Self {
-        Self { position: SourcePosition::START, imported: 0, rejected: 0, reasons: Vec::new() }
+        Self {
+            position: SourcePosition::START,
+            imported: 0,
+            rejected: 0,
+            reasons: Vec::new(),
+            cluster_hash: None,
+            probes: ProbeSet::default(),
+        }
     }
 }
 

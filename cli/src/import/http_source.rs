@@ -8,10 +8,11 @@ use axum::body::Bytes;
 use clap::Args;
 use reqwest::{Method, RequestBuilder, Response, Url};
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
-use tricord_api::client::decode_data;
 use tricord_api::client::prometheus::ConfigText;
+use tricord_api::client::{ApiRequest, decode_data};
 use tricord_api::routes::prometheus;
 
 use crate::client::{build_http_client, read_token, strip_credentials};
@@ -113,15 +114,26 @@ impl HttpSource {
         struct PrometheusConfig {
             global: GlobalConfig,
         }
+        let ConfigText { yaml } = self.fetch_data(prometheus::CONFIG.request(&())).await?;
+        let config: PrometheusConfig = tricord_yaml::from_str(&yaml)?;
+        Ok(config.global.external_labels.into_iter().collect())
+    }
+
+    /// Fetches the values of a label in Prometheus' storage, which has no external labels.
+    pub(super) async fn fetch_label_values(&self, name: &str) -> Result<Vec<String>> {
+        self.fetch_data(prometheus::LABEL_VALUES.request(&()).with_segment(name)?).await
+    }
+
+    /// Calls an API next to the remote read endpoint. It does not retry, because the source may not have the API.
+    async fn fetch_data<T: DeserializeOwned>(&self, request: ApiRequest) -> Result<T> {
         let prefix =
             self.url.path().strip_suffix(READ_PATH).context("the URL does not end with /api/v1/read")?;
         let mut url = self.url.clone();
-        url.set_path(&format!("{prefix}{}", prometheus::CONFIG.request(&()).target.path()));
-        let response = send(self.request(Method::GET, url).timeout(REQUEST_TIMEOUT)).await?;
-        let body = response.bytes().await.map_err(reqwest::Error::without_url)?;
-        let ConfigText { yaml } = decode_data(&body).context("the response has no configuration")?;
-        let config: PrometheusConfig = tricord_yaml::from_str(&yaml)?;
-        Ok(config.global.external_labels.into_iter().collect())
+        url.set_path(&format!("{prefix}{}", request.target.path()));
+
+        let response = send_once(Some(self.request(Method::GET, url).timeout(REQUEST_TIMEOUT))).await?;
+        let body = check_status(response).await?.bytes().await.map_err(reqwest::Error::without_url)?;
+        Ok(decode_data(&body)?)
     }
 
     /// Sends a request with retries, and returns the content type and body of the response. It blocks, so it
@@ -148,7 +160,10 @@ async fn send(request: RequestBuilder) -> Result<Response> {
         request.try_clone().is_some(),
         "--source-tenant or the source's token is not a valid header value"
     );
-    let response = retry::send(move || send_once(request.try_clone())).await?;
+    check_status(retry::send(move || send_once(request.try_clone())).await?).await
+}
+
+async fn check_status(response: Response) -> Result<Response> {
     if !response.status().is_success() {
         bail!("the source rejected the request: {}", retry::read_error(response).await);
     }

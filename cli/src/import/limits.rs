@@ -17,6 +17,7 @@ pub(super) struct ServerLimits {
     burst: u64,
     max_series: u64,
     retention_ms: Option<i64>,
+    size_cutoff_ms: Option<i64>,
 }
 
 impl ServerLimits {
@@ -29,6 +30,7 @@ impl ServerLimits {
                 burst: usage.limits.burst.unwrap_or(0),
                 max_series: usage.limits.max_series.unwrap_or(0),
                 retention_ms: usage.retention.period_ms,
+                size_cutoff_ms: usage.retention.size_cutoff_ms,
             },
             Err(error) => {
                 print_message(&format!("cannot check the retention and limits: {error:#}"));
@@ -38,8 +40,9 @@ impl ServerLimits {
     }
 
     pub(super) fn oldest_writable_ms(&self, now_ms: i64) -> Option<i64> {
-        let period_ms = self.retention_ms.filter(|period_ms| *period_ms > 0)?;
-        Some(now_ms.saturating_sub(server_checks::max_writable_age_ms(period_ms)))
+        let period_ms = self.retention_ms.filter(|period_ms| *period_ms > 0);
+        let max_age_ms = period_ms.map(server_checks::max_writable_age_ms);
+        max_age_ms.map(|age_ms| now_ms.saturating_sub(age_ms)).max(self.size_cutoff_ms)
     }
 
     pub(super) fn max_request_samples(&self) -> u64 {

@@ -10,11 +10,12 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use tricord_import::{RequestBatcher, SeriesFilter, SourcePosition, TsdbSource, json_lines, remote_read};
 use tricord_ingester::decode::json_lines::parse_line;
-use tricord_model::{METRIC_NAME, MatchOp, Matcher, format_timestamp};
+use tricord_model::format_timestamp;
 use tricord_runtime::now_ms;
 
 use super::arguments::ImportCommand;
 use super::http_source::HttpSource;
+use super::remote_queries::{self, RemoteQuery};
 use crate::progress::print_message;
 
 /// Each slice takes a pass over a block's index, so this is longer than the slice for servers.
@@ -32,7 +33,7 @@ pub(super) enum ImportSource {
     },
     RemoteRead {
         server: HttpSource,
-        selectors: Vec<Vec<Matcher>>,
+        queries: Vec<RemoteQuery>,
     },
     ExportUrl {
         server: HttpSource,
@@ -50,7 +51,11 @@ pub(super) enum ImportSource {
 impl ImportSource {
     /// Opens the source. Adds external labels that must be removed to `filter`.
     pub(super) async fn open(command: &ImportCommand, filter: &mut SeriesFilter) -> Result<Self> {
-        let source = match command {
+        let require_start = || {
+            ensure!(command.options().start.is_some(), "--start is required if the source is a URL");
+            anyhow::Ok(())
+        };
+        Ok(match command {
             ImportCommand::Tsdb { dir, .. } => {
                 let dir = dir.canonicalize().with_context(|| format!("cannot open {}", dir.display()))?;
                 let blocks = TsdbSource::open(&dir, filter)?;
@@ -59,17 +64,10 @@ impl ImportSource {
             }
             ImportCommand::RemoteRead { source, drop_external_labels, http, .. } => {
                 let server = HttpSource::for_remote_read(source, http)?;
-                if *drop_external_labels {
-                    server.check_connection().await?;
-                    let labels = server.fetch_external_labels().await;
-                    filter.dropped_labels =
-                        labels.context("cannot fetch the external labels; use --drop-label instead")?;
-                }
-                let mut selectors = filter.selectors.clone();
-                if selectors.is_empty() {
-                    selectors.push(vec![Matcher::new(METRIC_NAME, MatchOp::NotEqual, "")?]);
-                }
-                Self::RemoteRead { server, selectors }
+                require_start()?;
+                server.check_connection().await?;
+                let queries = remote_queries::plan(&server, *drop_external_labels, filter).await?;
+                Self::RemoteRead { server, queries }
             }
             ImportCommand::VictoriaMetrics { source, .. } if source == "-" => Self::ExportStdin,
             ImportCommand::VictoriaMetrics { source, http, options } if source.contains("://") => {
@@ -77,17 +75,15 @@ impl ImportSource {
                 if selectors.is_empty() {
                     selectors.push(r#"{__name__!=""}"#.to_owned());
                 }
-                Self::ExportUrl { server: HttpSource::new(source, "/api/v1/export", http)?, selectors }
+                let server = HttpSource::new(source, "/api/v1/export", http)?;
+                require_start()?;
+                server.check_connection().await?;
+                Self::ExportUrl { server, selectors }
             }
             ImportCommand::VictoriaMetrics { source, .. } => {
                 Self::open_file(Path::new(source)).with_context(|| format!("cannot open {source}"))?
             }
-        };
-        if let Self::RemoteRead { server, .. } | Self::ExportUrl { server, .. } = &source {
-            ensure!(command.options().start.is_some(), "--start is required if the source is a URL");
-            server.check_connection().await?;
-        }
-        Ok(source)
+        })
     }
 
     fn open_file(path: &Path) -> io::Result<Self> {
@@ -133,10 +129,12 @@ impl ImportSource {
         let slice_len_ms = |default: Duration| slice.unwrap_or(default).as_millis() as i64;
         batcher.set_time_range(range.clone());
         match self {
-            Self::Tsdb { blocks, .. } => blocks.read(range, slice_len_ms(BLOCK_SLICE), batcher)?,
-            Self::RemoteRead { server, selectors } => {
+            Self::Tsdb { blocks, .. } => {
+                blocks.read(range, slice_len_ms(BLOCK_SLICE), batcher, print_message)?
+            }
+            Self::RemoteRead { server, queries } => {
                 read_slices(range, slice_len_ms(SERVER_SLICE), batcher, |range, batcher| {
-                    read_remote(server, selectors, range, batcher)
+                    queries.iter().try_for_each(|query| read_remote(server, query, range, batcher))
                 })?;
             }
             Self::ExportUrl { server, selectors } => {
@@ -176,7 +174,7 @@ fn read_slices(
 
 fn read_remote(
     server: &HttpSource,
-    selectors: &[Vec<Matcher>],
+    query: &RemoteQuery,
     range: &RangeInclusive<i64>,
     batcher: &mut RequestBatcher,
 ) -> Result<()> {
@@ -185,8 +183,9 @@ fn read_remote(
         .header("Content-Type", "application/x-protobuf")
         .header("Content-Encoding", "snappy")
         .header("X-Prometheus-Remote-Read-Version", "0.1.0")
-        .body(remote_read::encode_request(selectors, range)?);
+        .body(remote_read::encode_request(&query.selectors, range)?);
     let (content_type, body) = server.fetch_blocking(request)?;
+    batcher.set_dropped_labels(&query.dropped_labels);
     Ok(remote_read::read_response(&content_type, body, batcher)?)
 }
 

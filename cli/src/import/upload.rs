@@ -37,12 +37,12 @@ pub(super) async fn send_batches(
             Some(writer) => send(writer, &batch.body).await?,
             None => None,
         };
-        anyhow::Ok((batch.position, batch.samples, rejected))
+        anyhow::Ok((batch, rejected))
     });
     let mut responses = std::pin::pin!(requests.buffered(MAX_CONCURRENT_REQUESTS));
     let mut saved_at = Instant::now();
     while let Some(response) = responses.next().await {
-        let (position, mut accepted, rejected) = response?;
+        let (WriteBatch { position, samples: mut accepted, probes, .. }, rejected) = response?;
         let mut state = state.borrow_mut();
         if let Some(RejectedSamples { count, reason }) = rejected {
             accepted = accepted.saturating_sub(count);
@@ -50,6 +50,9 @@ pub(super) async fn send_batches(
             if state.reasons.len() < MAX_REASONS && !state.reasons.contains(&reason) {
                 state.reasons.push(reason);
             }
+        } else {
+            // A response does not list the rejected samples, so only complete requests can be read back.
+            state.probes.merge(probes);
         }
         state.imported += accepted;
         state.position = position;

@@ -4,7 +4,7 @@ use reqwest::Url;
 use tricord_api::client::seconds_to_ms;
 use tricord_api::time::TimeParam;
 use tricord_api::types::causes::{
-    AffectedEndpoint, Cause, CauseEvidence, CausesReport, CausesVerdict, SampledPeriod,
+    AffectedEndpoint, Cause, CauseEvidence, CausesReport, CausesVerdict, SampledPeriod, loss_verb,
 };
 use tricord_api::types::correlation::{QueryLanguage, ServiceId};
 use tricord_api::types::entities::{EntityId, EntityKind};
@@ -128,7 +128,8 @@ fn format_suspect(cause: &Cause) -> String {
 fn format_affected(affected: &AffectedEndpoint) -> String {
     let mut text = format!("{} {}", affected.service.name, affected.endpoint).trim_end().to_owned();
     if affected.failed_share > 0.0 {
-        text.push_str(&format!(", {:.1}% fail", affected.failed_share * 100.0));
+        let verb = loss_verb(affected.failed_share, affected.missing_share);
+        text.push_str(&format!(", {:.1}% {verb}", affected.failed_share * 100.0));
     }
 
     let added_ms = seconds_to_ms(affected.added_seconds);
@@ -273,6 +274,7 @@ mod tests {
             "affected": [
                 { "service": "web", "endpoint": "POST /buy", "failed_share": 0.11, "added_seconds": 0 },
                 { "service": "app", "failed_share": 0, "added_seconds": 0.25 },
+                { "service": "feed", "failed_share": 0.5, "missing_share": 0.5, "added_seconds": 0 },
             ],
             "evidence": [evidence("charge fails", "traceql", "{ status = error }"), evidence("CPU rose", "promql", "cpu")],
         });
@@ -292,6 +294,7 @@ Baseline: 2026-05-01T08:00:00Z to 2026-05-01T09:00:00Z, 240 traces analyzed
    Path:     web -> pay
    Affected: web POST /buy, 11.0% fail
              app, 250 ms slower
+             feed, 50.0% are missing
    Evidence:
      charge fails
        tricord query --tenant a --language traceql {range} '{{ status = error }}'

@@ -15,14 +15,8 @@ type LineKey = (i64, u128);
 pub(super) struct LineDeduplicator(HashMap<LineKey, u32>);
 
 impl LineDeduplicator {
-    /// Returns the lines that have not been printed yet, and records them. `lines` must be consecutive and
-    /// must start with the first line of a timestamp.
-    pub(super) fn retain_new(&mut self, lines: Vec<LogLine>) -> Vec<LogLine> {
-        self.retain_new_after(&[], lines)
-    }
-
-    /// Like [`Self::retain_new`], for lines that start in the middle of a timestamp. `skipped` are the
-    /// earlier lines of that timestamp, which are counted to distinguish equal lines.
+    /// Returns the lines that have not been printed yet, and records them. `lines` must be consecutive. `skipped`
+    /// are the earlier lines of their first timestamp, which are counted to distinguish equal lines.
     pub(super) fn retain_new_after(&mut self, skipped: &[LogLine], lines: Vec<LogLine>) -> Vec<LogLine> {
         let mut counts: HashMap<LineKey, u32> = HashMap::new();
         for line in skipped {
@@ -40,11 +34,6 @@ impl LineDeduplicator {
         let mut lines = lines;
         lines.retain(is_new);
         lines
-    }
-
-    /// Evicts lines older than `time_ns`, which will not be queried again.
-    pub(super) fn evict_before(&mut self, time_ns: i64) {
-        self.0.retain(|(line_ns, _), _| *line_ns >= time_ns);
     }
 }
 
@@ -72,13 +61,11 @@ mod tests {
             let stream = serde_json::json!({"stream": {"a": "b"}, "values": values});
             let body = serde_json::json!({"data": {"resultType": "streams", "result": [stream]}});
             let lines = lines::parse_response(&body.to_string(), true).unwrap();
-            deduplicator.retain_new(lines).into_iter().map(|line| line.text).collect()
+            deduplicator.retain_new_after(&[], lines).into_iter().map(|line| line.text).collect()
         };
         assert_eq!(new_lines(&[(1, "a"), (2, "b"), (2, "b")]), ["a", "b", "b"]);
         assert_eq!(new_lines(&[(1, "a"), (1, "late"), (2, "b"), (2, "b"), (2, "b")]), ["late", "b"]);
         // The next page starts at the last timestamp of the previous page.
         assert_eq!(new_lines(&[(2, "b"), (2, "b"), (2, "b"), (3, "b")]), ["b"]);
-        deduplicator.evict_before(3);
-        assert_eq!(deduplicator.0.len(), 1);
     }
 }

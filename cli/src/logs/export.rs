@@ -3,15 +3,13 @@
 
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, Result, anyhow};
-use tricord_api::client::error_message;
+use anyhow::{Result, anyhow};
 use tricord_api::routes::signals;
-use tricord_api::time::DurationParam;
-use tricord_api::types::logs::{LogExportParams, LogLineParams};
+use tricord_api::types::logs::LogExportParams;
 
 use super::LogsArguments;
-use super::follow::FetchError;
 use super::lines::ExportRecord;
+use super::records::{FetchError, RecordStream};
 use crate::client::ApiClient;
 
 /// Delay before resuming an interrupted export.
@@ -54,41 +52,18 @@ async fn stream_from_cursor(
     query: &str,
     cursor: &mut Option<String>,
 ) -> Result<(), FetchError> {
-    let lines = LogLineParams {
-        query: query.to_owned(),
-        start: arguments.start.clone().unwrap_or_default(),
-        end: arguments.end.clone().unwrap_or_default(),
-        since: Some(DurationParam(i64::try_from(arguments.since.as_millis()).unwrap_or(i64::MAX))),
-        limit: None,
-    };
     let params = LogExportParams {
-        lines,
+        lines: arguments.line_params(query, None),
         cursor: cursor.clone().unwrap_or_default(),
         partial_response: if arguments.allow_partial { "allow" } else { "" }.to_owned(),
         ..LogExportParams::default()
     };
 
     let request = signals::EXPORT_LOGS.request(&params).into_form();
-    let mut response = server.send(request).await.map_err(FetchError::Transient)?;
-    let status = response.status();
-    if !status.is_success() {
-        let message = error_message(&response.bytes().await.unwrap_or_default());
-        return Err(FetchError::from_status(status, anyhow!("{message} ({status})")));
-    }
-    let mut buffer = Vec::new();
+    let mut stream = RecordStream::open(server, request).await?;
     loop {
-        let chunk =
-            response.chunk().await.context("the response was truncated").map_err(FetchError::Transient)?;
-        let Some(chunk) = chunk else {
-            return Err(FetchError::Transient(anyhow!("the response was truncated")));
-        };
-        buffer.extend_from_slice(&chunk);
-        let Some(end) = buffer.iter().rposition(|byte| *byte == b'\n') else { continue };
-        let incomplete_line = buffer.split_off(end + 1);
         let (mut lines, mut trailer) = (Vec::new(), None);
-        for text in buffer.split(|byte| *byte == b'\n').filter(|text| !text.is_empty()) {
-            let record = serde_json::from_slice(text).context("cannot parse the export response");
-            let mut record: ExportRecord = record.map_err(FetchError::Permanent)?;
+        for mut record in stream.read().await? {
             if record.is_line() {
                 *cursor = record.cursor.take();
                 lines.push(record.into_line().map_err(FetchError::Permanent)?);
@@ -96,7 +71,6 @@ async fn stream_from_cursor(
                 trailer = Some(record);
             }
         }
-        buffer = incomplete_line;
         if !arguments.print_lines(&lines).map_err(FetchError::Permanent)? {
             return Ok(());
         }

@@ -40,11 +40,11 @@ pub(crate) struct LogLine {
     line_labels: LineLabels,
 }
 
-/// One JSON object of an export: either a log line, or the trailer that reports how the export ended.
+/// One JSON object of an export or a live tail: a log line, a status, or the trailer that reports how the response ended.
 #[derive(Debug, Deserialize)]
 pub(super) struct ExportRecord {
     #[serde(default)]
-    timestamp: String,
+    pub(super) timestamp: String,
     #[serde(default)]
     labels: LabelMap,
     #[serde(default)]
@@ -55,6 +55,18 @@ pub(super) struct ExportRecord {
     pub(super) cursor: Option<String>,
     pub(super) error: Option<String>,
     pub(super) warning: Option<String>,
+    pub(super) end: Option<serde_json::Value>,
+    pub(super) resume: Option<String>,
+    #[serde(default)]
+    pub(super) resume_timestamp: String,
+    pub(super) dropped: Option<DroppedRange>,
+}
+
+/// The timestamps between which a live tail may have skipped lines.
+#[derive(Debug, Deserialize)]
+pub(super) struct DroppedRange {
+    pub(super) start: String,
+    pub(super) end: String,
 }
 
 impl ExportRecord {

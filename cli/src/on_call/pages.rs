@@ -57,6 +57,10 @@ pub(super) struct AcknowledgeArguments {
     /// Time after which the page escalates again [default: the chain's acknowledgement_timeout]
     #[arg(long = "for", value_name = "DURATION")]
     duration: Option<HumanDuration>,
+    /// Revision from `tricord on-call show`, to acknowledge the alerts that it listed [default: the alerts of your
+    /// last notification]
+    #[arg(long)]
+    revision: Option<u64>,
     #[command(flatten)]
     change: ChangeArguments,
 }
@@ -90,7 +94,16 @@ pub(super) async fn show(arguments: &ShowArguments, settings: &dyn ServerConfig)
 
 pub(super) async fn acknowledge(arguments: &AcknowledgeArguments, settings: &dyn ServerConfig) -> Result<()> {
     let body = AcknowledgeRequest { by: arguments.change.actor.name(), duration: arguments.duration };
-    send_change(&arguments.change, on_call::ACKNOWLEDGE.json_request(&body)?, settings).await
+    let revision = arguments.revision.map(|revision| revision.to_string()).unwrap_or_default();
+    let request = on_call::ACKNOWLEDGE.json_request(&body)?.param("revision", revision);
+
+    if send_change(&arguments.change, request, settings).await? == PageState::Open {
+        tracing::warn!(
+            "the page has alerts that you were not notified of; list them with `tricord on-call show`, and pass its \
+             revision in --revision"
+        );
+    }
+    Ok(())
 }
 
 /// Reopens or resolves a page.
@@ -100,20 +113,22 @@ pub(super) async fn change(
     settings: &dyn ServerConfig,
 ) -> Result<()> {
     let body = PageChangeRequest { by: arguments.actor.name() };
-    send_change(arguments, endpoint.json_request(&body)?, settings).await
+    send_change(arguments, endpoint.json_request(&body)?, settings).await?;
+    Ok(())
 }
 
-/// Applies `request` to a page and prints its new state.
+/// Applies `request` to a page, and prints and returns its new state.
 async fn send_change(
     arguments: &ChangeArguments,
     request: ApiRequest<OnCallPage>,
     settings: &dyn ServerConfig,
-) -> Result<()> {
+) -> Result<PageState> {
     let ChangeArguments { id, options, .. } = arguments;
     let (page, json) = call(&options.connect(settings)?, request.with_segment(id)?).await?;
 
     let state = describe_state(&page, Timestamp::now());
-    options.print(&json, || format!("Page {id} is {state}: {}\n", escape_control_chars(&page.title)))
+    options.print(&json, || format!("Page {id} is {state}: {}\n", escape_control_chars(&page.title)))?;
+    Ok(page.state)
 }
 
 /// Formats the labels of a response as one line that is safe to print.
@@ -169,6 +184,7 @@ fn render_details(page: &OnCallPage, url: &str, now: Timestamp) -> String {
         ("State:", describe_state(page, now) + muted),
         ("Severity:", escape_optional(&page.severity)),
         ("Opened:", describe_time(&page.opened_at, now)),
+        ("Revision:", page.revision.map(|revision| revision.to_string()).unwrap_or_default()),
         ("Source:", variant_name(&page.source)),
         ("Receiver:", escape_control_chars(&page.receiver)),
         ("Chain:", escape_control_chars(&page.chain)),

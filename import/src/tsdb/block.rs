@@ -8,11 +8,12 @@ use tricord_model::FloatHistogram;
 use tricord_model::codec::Reader;
 use tricord_remote_read::chunk::{self, SampleSink};
 
-use super::external_labels::ExternalLabels;
 use super::file::BufferedFile;
 use super::index::IndexReader;
+use super::meta::BlockMeta;
 use crate::batcher::RequestBatcher;
 use crate::error::Error;
+use crate::filter::SeriesFilter;
 
 const SEGMENT_MAGIC: u32 = 0x85BD_40DD;
 const TOMBSTONES_MAGIC: u32 = 0x0130_BA30;
@@ -51,17 +52,31 @@ impl BlockReader {
         self.index.series_count()
     }
 
+    /// Returns whether `filter` selects any series of the block.
+    pub(super) fn has_match(&mut self, meta: &BlockMeta, filter: &SeriesFilter) -> Result<bool, Error> {
+        let all_time = i64::MIN..=i64::MAX;
+        for index in 0..self.series_count() {
+            let series = self.index.read_series(index, &all_time).map_err(|error| error.at("index"))?;
+            if !series.chunks.is_empty()
+                && meta.with_series(&series.labels, |labels, _| filter.is_match(labels))
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
     /// Passes the chunks of series number `index` that overlap `range` to the batcher.
     pub(super) fn read_series(
         &mut self,
         index: usize,
         range: &RangeInclusive<i64>,
-        external_labels: &ExternalLabels,
+        meta: &BlockMeta,
         batcher: &mut RequestBatcher,
     ) -> Result<(), Error> {
         let series = self.index.read_series(index, range).map_err(|error| error.at("index"))?;
         let Some(&last) = series.chunks.last() else { return Ok(()) };
-        if !external_labels.with_series(&series.labels, |labels| batcher.begin_series(labels)) {
+        if !meta.with_series(&series.labels, |labels, kept| batcher.begin_series(labels, kept)) {
             return Ok(());
         }
         let deleted = self.tombstones.get(&series.id).map(Vec::as_slice).unwrap_or_default();

@@ -4,6 +4,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tricord_model::Labels;
+
 use crate::error::Error;
 use crate::filter::SeriesFilter;
 
@@ -16,6 +18,10 @@ impl ExternalLabels {
     pub(super) fn new(mut labels: BTreeMap<String, String>) -> Self {
         labels.retain(|name, value| !name.starts_with("__") && !value.is_empty());
         Self(labels)
+    }
+
+    pub(super) fn to_labels(&self) -> Labels {
+        Labels::from_pairs(self.0.iter().map(|(name, value)| (name.as_str(), value.as_str())))
     }
 
     /// Returns whether `filter` can select a series that has these labels.
@@ -61,7 +67,7 @@ impl ExternalLabels {
         consume(&labels)
     }
 
-    fn get(&self, name: &str) -> Option<&str> {
+    pub(super) fn get(&self, name: &str) -> Option<&str> {
         self.0.get(name).map(String::as_str)
     }
 }
@@ -84,8 +90,8 @@ pub(super) fn check_merged_sources<'a>(
         let mut values = values.into_iter();
         let (Some(first), Some(second)) = (values.next(), values.next()) else { continue };
         let merge = format!(
-            "merges the series of blocks with {name}={first:?} and {name}={second:?}; to import only one of \
-             them, add --match '{{{name}={first:?}}}'"
+            "merges the series of blocks with {name}={first:?} and {name}={second:?}; to skip the \
+             latter, add --match '{{{name}!={second:?}}}'"
         );
 
         if filter.dropped_names.contains(name) {

@@ -19,6 +19,9 @@ pub(super) struct BlockMeta {
     pub(super) dir: PathBuf,
     #[serde(skip)]
     pub(super) external_labels: ExternalLabels,
+    /// Names of external labels that the import drops. The series' own labels with these names are kept.
+    #[serde(skip)]
+    pub(super) dropped_external_names: Vec<String>,
     pub(super) ulid: String,
     pub(super) min_time: i64,
     /// Exclusive.
@@ -80,6 +83,22 @@ impl BlockMeta {
         }
         let external_labels = ExternalLabels::new(meta.thanos.labels.clone().unwrap_or_default());
         Ok(Self { dir: dir.to_owned(), external_labels, ..meta })
+    }
+
+    /// Calls `consume` with the labels of a series that the filter applies to, which include the external labels,
+    /// and with the labels that must be kept.
+    pub(super) fn with_series<T>(
+        &self,
+        series: &[(&str, &str)],
+        consume: impl FnOnce(&[(&str, &str)], &[(&str, &str)]) -> T,
+    ) -> T {
+        let is_kept = |label: &(&str, &str)| self.dropped_external_names.iter().any(|name| name == label.0);
+        if !series.iter().any(is_kept) {
+            return self.external_labels.with_series(series, |labels| consume(labels, &[]));
+        }
+
+        let (kept, others): (Vec<_>, Vec<_>) = series.iter().copied().partition(is_kept);
+        self.external_labels.with_series(&others, |labels| consume(labels, &kept))
     }
 
     pub(super) fn is_downsampled(&self) -> bool {

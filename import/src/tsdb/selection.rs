@@ -1,8 +1,9 @@
 //! Selects the blocks to import from a Prometheus data directory or a copy of a Thanos bucket.
 
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use tricord_model::format_timestamp;
+use tricord_model::{Labels, format_timestamp};
 
 use super::external_labels::check_merged_sources;
 use super::meta::BlockMeta;
@@ -44,11 +45,19 @@ pub(super) fn select_blocks(
     let obsolete: Vec<String> = blocks.iter().flat_map(BlockMeta::obsolete_ids).collect();
     blocks.retain(|block| !obsolete.contains(&block.ulid));
 
-    let has_blocks = !blocks.is_empty();
-    blocks.retain(|block| block.external_labels.may_match(filter));
-    if has_blocks && blocks.is_empty() {
-        warnings.push("--match excludes the external labels of every block".to_owned());
+    // A deduplicating compactor removes the replica label, so all blocks decide which names are external.
+    let mut dropped_external_names = filter.dropped_names.clone();
+    dropped_external_names.retain(|name| {
+        let is_replaced = filter.added_labels.iter().any(|label| label.0 == *name);
+        !is_replaced && blocks.iter().any(|block| block.external_labels.get(name).is_some())
+    });
+    for block in &mut blocks {
+        block.dropped_external_names.clone_from(&dropped_external_names);
     }
+
+    let (blocks, unmatched): (Vec<_>, Vec<_>) =
+        blocks.into_iter().partition(|block| block.external_labels.may_match(filter));
+    warnings.extend(describe_unmatched(&Vec::from_iter(&unmatched), filter));
 
     let (downsampled, raw): (Vec<_>, Vec<_>) = blocks.into_iter().partition(BlockMeta::is_downsampled);
     warnings.extend(describe_downsampled(&downsampled, &raw));
@@ -70,6 +79,32 @@ fn find_blocks(dir: &Path) -> Result<Vec<PathBuf>, Error> {
         }
     }
     Ok(blocks)
+}
+
+/// Returns a warning for each set of external labels among `blocks`, in which `filter` selects no series.
+pub(super) fn describe_unmatched(blocks: &[&BlockMeta], filter: &SeriesFilter) -> Vec<String> {
+    let mut flags = String::new();
+    for selector in &filter.selectors {
+        let matchers: Vec<String> = selector.iter().map(ToString::to_string).collect();
+        flags += &format!(" --match '{{{}}}'", matchers.join(","));
+    }
+
+    let mut by_source: BTreeMap<Labels, Vec<&BlockMeta>> = BTreeMap::new();
+    for &block in blocks {
+        by_source.entry(block.external_labels.to_labels()).or_default().push(block);
+    }
+
+    let mut warnings = Vec::new();
+    for (labels, blocks) in by_source {
+        let start = format_timestamp(blocks.iter().map(|block| block.min_time).min().unwrap_or_default());
+        let end = format_timestamp(blocks.iter().map(|block| block.max_time).max().unwrap_or_default());
+        warnings.push(format!(
+            "skipping blocks that have no series for{flags}: {}, with the external labels {labels}, between \
+             {start} and {end}",
+            blocks.len()
+        ));
+    }
+    warnings
 }
 
 /// Returns the warning about skipped downsampled blocks, with the history that no raw block has.
@@ -160,12 +195,14 @@ mod tests {
 
         filter.added_labels.push(("site".to_owned(), "all".to_owned()));
         let error = select(bucket, &filter).unwrap_err().to_string();
-        assert!(error.contains(r#"add --match '{site="eu"}'"#), "{error}");
+        assert!(error.contains(r#"add --match '{site!="us"}'"#), "{error}");
 
         filter.selectors = vec![vec![equal("site", "us"), equal("job", "a")]];
-        assert_eq!(select(bucket, &filter).unwrap(), "[2] ");
+        let result = select(bucket, &filter).unwrap();
+        let skipped = r#"--match '{site="us",job="a"}': 1, with the external labels {site="eu"}, between"#;
+        assert!(result.starts_with("[2] skipping") && result.contains(skipped), "{result}");
         filter.selectors = vec![vec![equal("site", "other")]];
-        assert!(select(bucket, &filter).unwrap().starts_with("[] --match excludes"));
+        assert!(select(bucket, &filter).unwrap().starts_with("[] skipping blocks that have no series"));
 
         filter.selectors.clear();
         filter.dropped_names.push("site".to_owned());

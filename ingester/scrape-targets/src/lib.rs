@@ -4,6 +4,7 @@
 mod config;
 mod error;
 mod membership;
+mod probe;
 mod profiling;
 mod status;
 mod target;
@@ -11,6 +12,7 @@ mod target;
 pub use config::{ScrapeConfig, ScrapeJob, ScrapeSettings};
 pub use error::ConfigError;
 pub use membership::{ScraperMembership, TargetOwnership};
+pub use probe::{ProbeKind, ProbeSettings};
 pub use profiling::{PprofEndpoint, PprofMode, ProfileSettings};
 pub use status::{ActiveTarget, ScrapePoolStatus, ScrapeReport, TargetRegistry};
 pub use target::{ScrapeTarget, build_target};

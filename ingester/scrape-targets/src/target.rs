@@ -27,7 +27,7 @@ const DAY_MS: u64 = 86_400_000;
 /// A target after relabeling.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ScrapeTarget {
-    /// The URL to scrape, with its parameters.
+    /// The URL to scrape or probe, with its parameters.
     pub url: Url,
     /// The labels that are added to every sample. No name starts with `__`.
     pub labels: LabelSet,
@@ -79,14 +79,20 @@ pub fn build_target(job: &ScrapeJob, discovered: &LabelSet) -> Result<Option<Scr
         let redacted = redact_url(&address);
         format!("target {:?}: {problem}", redacted.split('?').next().unwrap_or_default())
     };
-    let url = build_url(job, &address, &labels).map_err(with_address)?;
+    let url = match &job.settings.probe {
+        Some(probe) => probe.parse_target(&address),
+        None => build_url(job, &address, &labels),
+    };
+    let url = url.map_err(with_address)?;
     let (interval, timeout) = parse_timing(&labels).map_err(with_address)?;
     reject_unsupported_labels(job, &labels).map_err(with_address)?;
     let profiles = ProfileSettings::from_labels(&labels, &url).map_err(with_address).transpose();
     let profiles = profiles.map(|settings| settings.map(Arc::new));
 
+    // The scheme distinguishes the probes of one port from each other, and from the process that is scraped there.
+    let instance = if job.settings.probe.is_some() { url.to_string() } else { address };
     labels.retain(|name, _| !name.starts_with("__"));
-    labels.entry("instance".to_owned()).or_insert(address);
+    labels.entry("instance".to_owned()).or_insert(instance);
     Ok(Some(ScrapeTarget { url, labels, interval, timeout, profiles }))
 }
 

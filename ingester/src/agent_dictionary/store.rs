@@ -206,6 +206,7 @@ impl DictionaryStore {
             limit,
             forward: false,
             cursor: None,
+            arrived: None,
         };
 
         let shard = self.locate(id, deadline).await?;

@@ -5,7 +5,7 @@ use parking_lot::Mutex;
 use tokio::time::Instant;
 use tricord_metadata_client::{ClusterHandle, PrimaryMessage, PrimaryRequest};
 use tricord_model::Tenant;
-use tricord_routing::ShardResolver;
+use tricord_routing::ha_cluster_shard;
 use tricord_wire::Error as WireError;
 use tricord_wire::proto::datanode as pb;
 
@@ -16,9 +16,7 @@ pub(super) async fn send_claim(
     request: pb::ClaimSamplesRequest,
     deadline: Instant,
 ) -> Result<pb::ClaimSamplesResponse, WireError> {
-    let shards = cluster.map().shard_count();
-    let shard =
-        ShardResolver::new(tenant.clone(), shards).series(&[("cluster", request.ha_cluster.as_str())]);
+    let shard = ha_cluster_shard(tenant, &request.ha_cluster, cluster.map().shard_count());
     let call = ClaimCall { request, response: Mutex::new(None) };
     let mut results = cluster.call_primaries(&call, vec![(shard, Bytes::new())], deadline).await;
     results.remove(&shard).transpose()?;

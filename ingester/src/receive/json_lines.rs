@@ -182,9 +182,15 @@ impl ImportWriter<'_> {
         let mut budget = DecodeBudget::new(ingester.config().max_decoded_bytes.as_usize());
         let first_line = self.next_line;
         let extra_labels = Arc::clone(&self.extra_labels);
+        let ha = ingester.ha.clone();
         let decode = move || {
-            let decoded = json_lines::decode(&lines, first_line, &extra_labels, &mut budget);
-            decoded.map(|decoded| (decoded, budget.used()))
+            let mut decoded = json_lines::decode(&lines, first_line, &extra_labels, &mut budget)?;
+            if let Some(ha) = &ha {
+                for series in &mut decoded.batch.series {
+                    ha.remove_replica_label(&mut series.labels);
+                }
+            }
+            Ok::<_, Error>((decoded, budget.used()))
         };
         let (decoded, used_bytes) = ingester.run_cpu_work(&self.tenant, estimated_bytes, decode).await?;
         reservation.grow(used_bytes.saturating_sub(estimated_bytes))?;

@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use axum::Json;
 use axum::extract::Request;
 use axum::response::{IntoResponse, Response};
 use http::header::{CONTENT_ENCODING, CONTENT_TYPE};
@@ -9,6 +10,7 @@ use http::{HeaderMap, StatusCode};
 use tricord_runtime::now_ms;
 
 use super::body;
+use super::import_target::ImportTarget;
 use super::pipeline::{self, RoutingContext};
 use super::{RequestMetricsGuard, error_response, header_value, tenant_from_headers};
 use crate::decode::{DecodeBudget, SeriesSink, remote_write, remote_write_v2};
@@ -60,7 +62,12 @@ pub(super) async fn write(ingester: Arc<Ingester>, request: Request) -> Response
     let version = RemoteWriteVersion::from_content_type(header_value(request.headers(), &CONTENT_TYPE));
     let protocol = if version == Some(RemoteWriteVersion::V2) { "remote_write_v2" } else { "remote_write" };
     let metrics_guard = RequestMetricsGuard::new(&ingester, protocol);
+    let describes_target =
+        request.uri().query().is_some_and(|query| query.starts_with(ImportTarget::PARAMETER));
     let result = ingest(&metrics_guard, version, request).await;
+    if describes_target && result.as_ref().is_ok_and(|outcome| !outcome.rejected.is_failure()) {
+        return metrics_guard.record_response(Json(ImportTarget::new(&ingester)).into_response());
+    }
     if let Err(error @ Error::StandbyAhead(_)) = &result {
         // This is normal for an HA pair, so alerts on status 503 must not see it.
         metrics_guard.record_code(error.reason().to_owned());

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tricord_model::{Labels, MetricMetadata, STALE_NAN, Sample, SeriesData};
 use tricord_relabel::{LabelSet, RelabeledSeries, WriteRules};
 
-use super::fetch::{FetchError, ScrapeBody};
+use super::fetch::ScrapeBody;
 use super::labeler::SeriesLabeler;
 use super::series_cache::{AppliedRules, CacheCursor, SeriesCache, SeriesState};
 use crate::decode::SeriesSink;
@@ -26,7 +26,10 @@ pub(super) enum ScrapeResult {
     Response(ScrapeBody),
     Failed(String),
     /// The scrape did not happen because the target has left discovery.
-    TargetRemoved,
+    TargetRemoved {
+        /// The inclusive time range in which a sample of the target's series must come from another sender.
+        continuation: (i64, i64),
+    },
 }
 
 /// The counts that a scrape reports about itself.
@@ -36,10 +39,9 @@ pub(super) struct ScrapeSummary {
     post_relabeling: usize,
     series_added: usize,
     body_bytes: usize,
+    /// The newest time of the exposed samples whose series get a staleness marker.
+    newest_ms: i64,
     pub(super) error: Option<String>,
-    /// Whether the error is that the ingester is out of memory. Such a scrape is skipped, because the target
-    /// is not at fault.
-    pub(super) is_skipped: bool,
 }
 
 /// A scrape that can be routed repeatedly, with the same samples each time.
@@ -70,6 +72,11 @@ impl Scrape {
     /// Returns the labels of the target.
     pub(super) fn target_labels(&self) -> &LabelSet {
         &self.labeler.target.target.labels
+    }
+
+    /// Returns the time range in which a sample cancels a staleness marker, if the target was removed.
+    pub(super) fn continuation(&self) -> Option<(i64, i64)> {
+        if let ScrapeResult::TargetRemoved { continuation } = self.result { Some(continuation) } else { None }
     }
 
     /// Returns the approximate size of the input in bytes, which estimates the cost of routing.
@@ -106,14 +113,10 @@ impl Scrape {
         self.writes_metadata = self.time_ms >= cache.metadata_due_ms;
         let mut cursor = cache.cursor(&self.labeler);
         self.summary = self.route_response(Some(&mut cursor), router.as_deref_mut(), reservation);
-        if self.summary.is_skipped {
-            return;
-        }
 
         if matches!(self.result, ScrapeResult::Response(_)) && self.summary.error.is_none() {
             self.summary.series_added = cursor.added;
             self.stale = cursor.commit();
-            cache.scraped_ms = self.time_ms;
             if self.writes_metadata {
                 cache.metadata_due_ms = self.time_ms + METADATA_INTERVAL_MS;
             } else if self.summary.series_added > 0 {
@@ -128,6 +131,7 @@ impl Scrape {
             router.as_deref_mut().into_iter().for_each(ShardRouter::clear);
         }
 
+        cache.newest_ms = self.time_ms.max(self.summary.newest_ms);
         if let Some(router) = router {
             cache.applied_rules =
                 Some(AppliedRules { revision: router.rules_revision(), rules: router.write_rules() });
@@ -178,13 +182,10 @@ impl Scrape {
         let (text, format) = match &self.result {
             ScrapeResult::Response(body) => match body.decompress(reservation) {
                 Ok(text) => (text, body.format),
-                Err(FetchError::Target(error)) => return failed(Some(error)),
-                Err(FetchError::Overloaded(error)) => {
-                    return ScrapeSummary { is_skipped: true, ..failed(Some(error)) };
-                }
+                Err(error) => return failed(Some(error)),
             },
             ScrapeResult::Failed(error) => return failed(Some(error.clone())),
-            ScrapeResult::TargetRemoved => return failed(None),
+            ScrapeResult::TargetRemoved { .. } => return failed(None),
         };
 
         let settings = &self.labeler.settings;
@@ -207,7 +208,7 @@ impl Scrape {
             router.add_series(&labels.iter().collect::<Vec<_>>(), &marker);
         }
 
-        let is_removed = matches!(self.result, ScrapeResult::TargetRemoved);
+        let is_removed = matches!(self.result, ScrapeResult::TargetRemoved { .. });
         for (name, value) in self.report_values() {
             let samples = [Sample::float(self.time_ms, if is_removed { STALE_NAN } else { value })];
             let data = SeriesData { samples: &samples, ..SeriesData::default() };
@@ -287,9 +288,9 @@ impl ExpositionVisitor for SampleRouter<'_, '_> {
 
             *labeled += 1;
             if *labeled % RESERVATION_STEP_SERIES == 0 {
-                let reserved = reservation.grow(RESERVATION_STEP_SERIES * NEW_SERIES_BYTES);
-                summary.is_skipped = reserved.is_err();
-                reserved.map_err(|error| error.to_string())?;
+                reservation
+                    .grow(RESERVATION_STEP_SERIES * NEW_SERIES_BYTES)
+                    .map_err(|error| error.to_string())?;
             }
 
             let Some(labels) = scrape.labeler.series_labels(exposed.series)? else {
@@ -305,7 +306,12 @@ impl ExpositionVisitor for SampleRouter<'_, '_> {
             Some(cursor) => cursor.visit(exposed.series, needs_marker, route)?,
             None => route(SeriesState::Unrouted)?,
         };
-        summary.post_relabeling += usize::from(state != SeriesState::Dropped);
+        if state != SeriesState::Dropped {
+            summary.post_relabeling += 1;
+            if needs_marker {
+                summary.newest_ms = summary.newest_ms.max(t_ms);
+            }
+        }
         Ok(())
     }
 

@@ -34,31 +34,20 @@ impl ScrapeBody {
         }
     }
 
-    pub(super) fn decompress(&self, reservation: &mut InFlightReservation) -> Result<Bytes, FetchError> {
+    pub(super) fn decompress(&self, reservation: &mut InFlightReservation) -> Result<Bytes, String> {
         body::decompress(self.encoding, self.bytes.clone(), self.max_bytes, reservation)
-            .map_err(|error| FetchError::from_body_error(error, self.max_bytes))
+            .map_err(|error| describe_body_error(error, self.max_bytes))
     }
 }
 
-/// The reason why a scrape has no usable response.
-#[derive(Debug)]
-pub(super) enum FetchError {
-    /// The target is unreachable, or its response is unacceptable.
-    Target(String),
-    /// This ingester has no memory for the response.
-    Overloaded(String),
-}
-
-impl FetchError {
-    fn from_body_error(error: Error, max_bytes: usize) -> Self {
-        match error {
-            Error::Overloaded { message, .. } => Self::Overloaded(message),
-            Error::TooLarge(_) => Self::Target(format!(
-                "body size limit exceeded: the response is larger than {max_bytes} bytes; see body_size_limit \
-                 and ingester.max_scrape_bytes"
-            )),
-            other => Self::Target(other.to_string().replace("request body", "response body")),
-        }
+fn describe_body_error(error: Error, max_bytes: usize) -> String {
+    match error {
+        Error::Overloaded { message, .. } => message,
+        Error::TooLarge(_) => format!(
+            "body size limit exceeded: the response is larger than {max_bytes} bytes; see body_size_limit \
+             and ingester.max_scrape_bytes"
+        ),
+        other => other.to_string().replace("request body", "response body"),
     }
 }
 
@@ -69,7 +58,7 @@ pub(super) async fn fetch(
     settings: &ScrapeSettings,
     config: &Config,
     reservation: &mut InFlightReservation,
-) -> Result<ScrapeBody, FetchError> {
+) -> Result<ScrapeBody, String> {
     let max_bytes = match settings.body_size_limit {
         0 => config.max_scrape_bytes.as_usize(),
         limit => limit.min(config.max_scrape_bytes.as_usize()),
@@ -77,10 +66,9 @@ pub(super) async fn fetch(
 
     let request = async {
         let response = client.get(&target.url, request_headers(target, settings)).await;
-        let (head, body) =
-            http::Response::from(response.map_err(|error| FetchError::Target(error.0))?).into_parts();
+        let (head, body) = http::Response::from(response.map_err(|error| error.0)?).into_parts();
         if head.status != StatusCode::OK {
-            return Err(FetchError::Target(format!("server returned HTTP status {}", head.status)));
+            return Err(format!("server returned HTTP status {}", head.status));
         }
 
         let header = |name| head.headers.get(name).and_then(|value| value.to_str().ok()).unwrap_or_default();
@@ -89,13 +77,13 @@ pub(super) async fn fetch(
         let encoding = ContentEncoding::from_name(header(CONTENT_ENCODING)).unwrap_or(ContentEncoding::None);
 
         let bytes = body::read(axum::body::Body::new(body), max_bytes, target.timeout, reservation).await;
-        let bytes = bytes.map_err(|error| FetchError::from_body_error(error, max_bytes))?;
+        let bytes = bytes.map_err(|error| describe_body_error(error, max_bytes))?;
         Ok(ScrapeBody { bytes, encoding, format, max_bytes })
     };
 
-    tokio::time::timeout(target.timeout, request).await.unwrap_or_else(|_| {
-        Err(FetchError::Target(format!("scrape timed out after {:?}; see scrape_timeout", target.timeout)))
-    })
+    tokio::time::timeout(target.timeout, request)
+        .await
+        .unwrap_or_else(|_| Err(format!("scrape timed out after {:?}; see scrape_timeout", target.timeout)))
 }
 
 fn request_headers(target: &ScrapeTarget, settings: &ScrapeSettings) -> HeaderMap {

@@ -6,7 +6,7 @@ use tricord_model::{Labels, METRIC_NAME};
 use tricord_relabel::{LabelSet, relabel};
 use tricord_scrape_targets::{ActiveTarget, ScrapeSettings};
 
-use crate::decode::exposition::{normalize_bucket_bound, parse_series};
+use crate::decode::exposition::{normalize_buckets, parse_series};
 use crate::decode::labels::truncate_for_message;
 
 /// Everything that determines the labels of a target's series.
@@ -61,15 +61,6 @@ impl SeriesLabeler {
             }
         }
         Ok(())
-    }
-}
-
-fn normalize_buckets(labels: &mut LabelSet) {
-    let is_bucket = labels.get(METRIC_NAME).is_some_and(|name| name.ends_with("_bucket"));
-    if let Some(bound) = labels.get_mut(if is_bucket { "le" } else { "quantile" })
-        && let Some(normalized) = normalize_bucket_bound(bound)
-    {
-        *bound = normalized;
     }
 }
 

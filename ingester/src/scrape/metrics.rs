@@ -35,7 +35,7 @@ impl ScrapeMetrics {
             failed_scrapes: registry.counter("tricord_scrapes_failed_total", "Scrapes that set up to 0"),
             skipped_scrapes: registry.counter(
                 "tricord_scrapes_skipped_total",
-                "Scrapes that were skipped because the ingester was late or out of memory",
+                "Scrapes that were skipped because the ingester was late",
             ),
             dropped_samples: registry.counter(
                 "tricord_scrape_dropped_samples_total",

@@ -11,7 +11,6 @@ use tricord_model::Labels;
 use tricord_relabel::WriteRules;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::ending_series::EndingSeries;
 use super::labeler::SeriesLabeler;
 use crate::route::SeriesRoute;
 
@@ -63,8 +62,8 @@ pub(super) struct SeriesCache {
     rules_revision: u64,
     /// The write relabeling rules of the last scrape that was routed, or `None` before the first one.
     pub(super) applied_rules: Option<AppliedRules>,
-    /// The time of the last successful scrape.
-    pub(super) scraped_ms: i64,
+    /// The newest sample time of the series that get a staleness marker, including `up`.
+    pub(super) newest_ms: i64,
     /// Whether the series have been marked as stale since the last successful scrape.
     is_stale: bool,
     /// The time from which a scrape writes metric metadata again.
@@ -99,22 +98,6 @@ impl SeriesCache {
     /// Returns the series that get a staleness marker when they end, without write relabeling.
     pub(super) fn live_series(&self) -> Vec<Labels> {
         self.stale_series(|_| true)
-    }
-
-    /// Returns the known routes of the series in [`Self::live_series`].
-    pub(super) fn live_routes(&self) -> impl Iterator<Item = SeriesRoute> + '_ {
-        let entries = self.entries.iter().filter(move |entry| !self.is_stale && entry.needs_marker());
-        entries.filter_map(CacheEntry::route)
-    }
-
-    /// Ends the wait of a removed target. Series that another target has continued get no staleness marker.
-    pub(super) fn release_continued(&mut self, ending: &EndingSeries) {
-        let continued = ending.finish(self.live_routes(), self.scraped_ms);
-        for entry in &mut self.entries {
-            if entry.route().is_some_and(|route| continued.contains(&route)) {
-                entry.key &= !1;
-            }
-        }
     }
 
     fn stale_series(&self, is_gone: impl Fn(&CacheEntry) -> bool) -> Vec<Labels> {

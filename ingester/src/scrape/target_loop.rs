@@ -10,8 +10,9 @@ use tricord_runtime::now_ms;
 use tricord_scrape_targets::{ActiveTarget, ScrapeReport, ScrapeSettings};
 
 use super::convert::{Scrape, ScrapeResult};
-use super::fetch::{FetchError, fetch};
+use super::fetch::fetch;
 use super::labeler::SeriesLabeler;
+use super::probe;
 use super::series_cache::SeriesCache;
 use super::writer::ScrapeWriter;
 
@@ -133,36 +134,33 @@ impl TargetLoop {
 
         let started = Instant::now();
         let mut reservation = ingester.in_flight.begin();
-        let response = match forced_error {
-            Some(error) => Err(FetchError::Target(error.clone())),
-            None => fetch(client, &status.target, settings, ingester.config(), &mut reservation).await,
+        let mut probe_error = None;
+        let response = match (forced_error, &settings.probe) {
+            (Some(error), _) => Err(error.clone()),
+            (None, Some(probe_settings)) => {
+                let (body, error) = probe::run(client, &status.target, probe_settings).await;
+                probe_error = error;
+                Ok(body)
+            }
+            (None, None) => {
+                fetch(client, &status.target, settings, ingester.config(), &mut reservation).await
+            }
         };
 
         let mut report =
             ScrapeReport { start_ms: time_ms, duration: started.elapsed(), samples: 0, error: None };
-        let result = match response {
-            Ok(body) => ScrapeResult::Response(body),
-            Err(FetchError::Target(error)) => ScrapeResult::Failed(error),
-            // The target is not at fault, so it must not be reported as down.
-            Err(FetchError::Overloaded(error)) => {
-                metrics.skipped_scrapes.inc();
-                return ScrapeReport { error: Some(error), ..report };
-            }
-        };
+        // Even if the target is not at fault, its alerts have no data, and only `up` can report that.
+        let result = response.map_or_else(ScrapeResult::Failed, ScrapeResult::Response);
 
         let scrape = Scrape::new(self.labeler(), time_ms, report.duration, result);
         let cache = self.cache.take().unwrap_or_default();
         let (cache, summary) = self.writer.submit(scrape, cache, reservation).await;
         self.cache = Some(cache);
 
-        if summary.is_skipped {
-            metrics.skipped_scrapes.inc();
-        } else {
-            metrics.scrapes.inc();
-            metrics.failed_scrapes.inc_by(summary.error.is_some().into());
-        }
+        metrics.scrapes.inc();
+        metrics.failed_scrapes.inc_by(summary.error.is_some().into());
 
-        (report.samples, report.error) = (summary.scraped, summary.error);
+        (report.samples, report.error) = (summary.scraped, summary.error.or(probe_error));
         report
     }
 
@@ -177,20 +175,20 @@ impl TargetLoop {
     /// Writes staleness markers at the time of the first scrape that did not happen.
     ///
     /// It waits for another interval first. If the target reappears on any scraper in time for that scrape,
-    /// the real samples have the same timestamp as the markers, and they win because they arrive first. A
-    /// series that another target of this scraper continues in the meantime gets no marker.
+    /// the real samples have the same timestamp as the markers, and they win because they arrive first. The
+    /// primary also drops the marker of a series that another target has continued in the meantime.
     async fn mark_stale(mut self, missed_ms: i64) {
-        let Some(mut cache) = self.cache.take() else { return };
-        self.writer.ending_series.watch(cache.live_routes());
-
+        let Some(cache) = self.cache.take() else { return };
         let delay = time_until(missed_ms) + self.interval().mul_f64(1.1);
-        let is_draining = tokio::time::timeout(delay, self.writer.draining.cancelled()).await.is_ok();
-        cache.release_continued(&self.writer.ending_series);
-
-        if !is_draining {
-            let scrape = Scrape::new(self.labeler(), missed_ms, Duration::ZERO, ScrapeResult::TargetRemoved);
-            self.writer.submit(scrape, cache, self.writer.ingester.in_flight.begin()).await;
+        if tokio::time::timeout(delay, self.writer.draining.cancelled()).await.is_ok() {
+            return;
         }
+
+        // An exposed timestamp can be in the future.
+        let first_ms = cache.newest_ms.saturating_add(1).min(missed_ms);
+        let result = ScrapeResult::TargetRemoved { continuation: (first_ms, now_ms()) };
+        let scrape = Scrape::new(self.labeler(), missed_ms, Duration::ZERO, result);
+        self.writer.submit(scrape, cache, self.writer.ingester.in_flight.begin()).await;
     }
 }
 

@@ -13,7 +13,6 @@ use tricord_model::Tenant;
 use tricord_runtime::{Backoff, LogLimiter, MemoryBudget, Metrics, Shutdown};
 
 use super::convert::{Scrape, ScrapeSummary};
-use super::ending_series::EndingSeries;
 use super::metrics::ScrapeMetrics;
 use super::series_cache::SeriesCache;
 use crate::error::Error;
@@ -40,7 +39,6 @@ pub(super) struct ScrapeWriter {
     pub(super) tasks: TaskTracker,
     /// Triggered when the scraper stops.
     pub(super) draining: Shutdown,
-    pub(super) ending_series: EndingSeries,
     buffer: MemoryBudget,
     retry_permits: Semaphore,
     delay_log_limiter: LogLimiter,
@@ -58,7 +56,6 @@ impl ScrapeWriter {
             metrics: ScrapeMetrics::new(metrics),
             tasks: TaskTracker::new(),
             draining: Shutdown::new(),
-            ending_series: EndingSeries::default(),
             retry_permits: Semaphore::new(RETRY_CONCURRENCY),
             delay_log_limiter: LogLimiter::new(LOG_INTERVAL),
             drop_log_limiter: LogLimiter::new(LOG_INTERVAL),
@@ -77,19 +74,15 @@ impl ScrapeWriter {
         // Do not wait for a shard map here, because that would delay the next scrape.
         let mut router = self.ingester.new_router(&self.tenant, bytes * 16, Instant::now()).await.ok();
 
-        let writer = self.clone();
         let convert = move || {
             scrape.route_first(&mut cache, router.as_mut(), &mut reservation);
-            writer.ending_series.record_scrape(cache.live_routes(), cache.scraped_ms);
             (scrape, cache, router.map(|router| router.finish()), reservation)
         };
         let (scrape, cache, routed, reservation) =
             self.ingester.run_cpu_work(&self.tenant, bytes, convert).await;
 
         let summary = scrape.summary.clone();
-        if !summary.is_skipped {
-            self.tasks.spawn(self.clone().write(Arc::new(scrape), routed, reservation));
-        }
+        self.tasks.spawn(self.clone().write(Arc::new(scrape), routed, reservation));
         (cache, summary)
     }
 
@@ -156,7 +149,11 @@ impl ScrapeWriter {
         result
     }
 
-    async fn send(&self, scrape: &Arc<Scrape>, routed: RoutedRequest) -> Result<(), Error> {
+    async fn send(&self, scrape: &Arc<Scrape>, mut routed: RoutedRequest) -> Result<(), Error> {
+        for shard_batch in routed.rounds.iter_mut().flatten() {
+            shard_batch.continuation = scrape.continuation();
+        }
+
         let ingester = &self.ingester;
         let deadline = self.ingester.deadline();
         let mut forwarded = ingester.send(&self.tenant, routed, deadline).await?;

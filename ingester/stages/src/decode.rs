@@ -9,6 +9,7 @@ mod deepflow;
 pub(crate) mod expansion_budget;
 pub mod exposition;
 pub mod histogram;
+mod jaeger_sampler;
 pub(crate) mod json;
 pub mod json_lines;
 pub mod labels;

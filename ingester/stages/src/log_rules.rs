@@ -2,7 +2,7 @@
 //!
 //! This module parses and compiles the text of a rule file; the caller reads the file. A rule selects records
 //! with a LogQL query and applies one action to them. The rules run between decoding and routing, for all
-//! protocols; see [`apply`].
+//! protocols; see [`apply`]. Masks can also apply to spans and exemplars; see [`signal_masks`].
 
 mod apply;
 mod dry_run;
@@ -10,7 +10,9 @@ mod file;
 mod mask;
 mod matching;
 mod relabel;
+mod retry_key;
 mod sample;
+mod signal_masks;
 
 use std::sync::Arc;
 
@@ -18,7 +20,7 @@ use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use tricord_model::Tenant;
 
-use self::apply::{RuleAction, RuleStep};
+use self::apply::RuleStep;
 use self::file::RuleFile;
 use self::mask::HashKey;
 use crate::error::Error;
@@ -26,6 +28,10 @@ use crate::error::Error;
 pub(crate) use apply::RuleSink;
 pub use dry_run::DryRunRecord;
 pub use file::KeySource;
+pub(crate) use file::MaskSignal;
+pub(crate) use mask::is_identifier;
+pub use retry_key::{RetryKey, RetryKeyProvider};
+pub(crate) use signal_masks::SignalMasks;
 
 /// Maximum number of rules in a file.
 const MAX_RULES: usize = 250;
@@ -36,6 +42,8 @@ pub struct LogRules {
     /// Idle copies of `steps`, reused by later requests because a regex with a warm cache is several times
     /// faster than a new one.
     step_pool: Mutex<Vec<Vec<RuleStep>>>,
+    /// Set if the file has a `hash_key`.
+    retry_key: Option<RetryKey>,
 }
 
 impl std::fmt::Debug for LogRules {
@@ -60,6 +68,7 @@ impl LogRules {
     /// [`Error::Invalid`] if the file, the key or a rule is invalid. The message names the invalid rule.
     pub fn new(text: &str, key: Option<&[u8]>) -> Result<Self, Error> {
         let file = RuleFile::parse(text).map_err(Error::Invalid)?;
+        let retry_key = key.map(RetryKey::from_hash_key);
         let key = key.map(HashKey::new).transpose().map_err(Error::Invalid)?;
         if file.rules.len() > MAX_RULES {
             let reason =
@@ -86,7 +95,7 @@ impl LogRules {
             steps.push(step);
         }
 
-        Ok(Self { steps, step_pool: Mutex::default() })
+        Ok(Self { steps, step_pool: Mutex::default(), retry_key })
     }
 
     /// Returns each rule's name and the number of records that it has dropped or changed.
@@ -99,7 +108,7 @@ impl LogRules {
     pub fn register_counters(&mut self, make_counter: impl Fn(&str, &'static str) -> Counter) {
         for step in &mut self.steps {
             if let Some(rule) = Arc::get_mut(&mut step.rule) {
-                let is_drop_rule = matches!(rule.action, RuleAction::Drop | RuleAction::Keep(_));
+                let is_drop_rule = rule.action.drops_records();
                 rule.records = make_counter(&rule.name, if is_drop_rule { "dropped" } else { "changed" });
             }
         }

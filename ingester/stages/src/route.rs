@@ -3,6 +3,7 @@
 //! A decoder passes series to the router one at a time, and the router encodes each directly into its shard's
 //! batch. There is no intermediate copy of the request.
 
+mod exemplars;
 mod identity;
 mod logs;
 mod profiles;
@@ -15,15 +16,14 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tricord_model::{
-    BatchWriter, Exemplar, MetricMetadata, Origin, OriginWriter, Sample, SampleValue, SeriesData, ShardId,
-    SpanRecord, Tenant,
+    BatchWriter, MetricMetadata, Origin, OriginWriter, SeriesData, ShardId, SpanRecord, Tenant,
 };
 use tricord_relabel::WriteRules;
 use tricord_routing::ShardResolver;
 
 use crate::config::TenantLimits;
 use crate::decode::{DecodedRequest, SeriesSink};
-use crate::log_rules::LogRules;
+use crate::log_rules::{LogRules, MaskSignal, RetryKey, SignalMasks};
 use crate::outcome::Rejections;
 use crate::write_rules::{RelabelCounts, RequestRules};
 use stream_spreading::RequestSpreader;
@@ -49,6 +49,9 @@ pub struct ShardBatch {
     pub(crate) auxiliary_series: Vec<u32>,
     /// See [`tricord_model::BatchView::origins`].
     pub origins: Bytes,
+    /// Set by the scraper if the batch has the staleness markers of a removed target. A sample in this inclusive
+    /// range of milliseconds cancels the marker of its series.
+    pub continuation: Option<(i64, i64)>,
     /// Number of log records.
     pub records: u64,
     /// Number of profiles.
@@ -128,8 +131,11 @@ pub struct ShardRouter {
     spreader: Option<RequestSpreader>,
     /// The rules to apply to log records before routing. `None` if no rule applies to the tenant.
     log_rules: Option<(Arc<LogRules>, Tenant)>,
+    retry_key: RetryKey,
     /// The tenant's write relabeling rules, if it has any.
     write_rules: Option<RequestRules>,
+    span_masks: Option<SignalMasks>,
+    exemplar_masks: Option<SignalMasks>,
     routed: RoutedRequest,
 }
 
@@ -156,6 +162,7 @@ impl ShardBatchBuilder {
             batch: std::mem::take(&mut self.batch).finish().into(),
             auxiliary_series: std::mem::take(&mut self.auxiliary_series),
             origins: std::mem::take(&mut self.origins).finish().into(),
+            continuation: None,
             records: std::mem::take(&mut self.records),
             profiles: std::mem::take(&mut self.profiles),
             series: std::mem::take(&mut self.series),
@@ -185,7 +192,10 @@ impl ShardRouter {
             chunks: logs::ChunkBuilders::default(),
             spreader: None,
             log_rules: None,
+            retry_key: RetryKey::default(),
             write_rules: None,
+            span_masks: None,
+            exemplar_masks: None,
             routed: RoutedRequest::default(),
         }
     }
@@ -195,9 +205,13 @@ impl ShardRouter {
         Self { spreader, ..self }
     }
 
-    /// Applies `rules` to log records before routing, if any rule applies to `tenant`.
+    /// Applies `rules` to log records, spans and exemplars before routing, if any rule applies to `tenant`.
     #[must_use]
     pub fn with_log_rules(mut self, rules: Option<Arc<LogRules>>, tenant: &Tenant) -> Self {
+        if let Some(rules) = &rules {
+            self.span_masks = SignalMasks::new(rules, tenant, MaskSignal::Spans);
+            self.exemplar_masks = SignalMasks::new(rules, tenant, MaskSignal::Exemplars);
+        }
         self.log_rules = rules.filter(|rules| rules.applies_to(tenant)).map(|rules| (rules, tenant.clone()));
         self
     }
@@ -237,7 +251,10 @@ impl ShardRouter {
 
     /// Adds a request that was fully decoded in memory.
     pub fn add_decoded(&mut self, decoded: DecodedRequest) {
-        let DecodedRequest { batch, rejected } = decoded;
+        let DecodedRequest { mut batch, mut rejected } = decoded;
+        if let Some(masks) = &mut self.span_masks {
+            masks.mask_spans(&mut batch.spans, &mut rejected);
+        }
         self.routed.invalid.add(rejected);
         let mut pairs = Vec::new();
         for series in &batch.series {
@@ -311,59 +328,6 @@ impl ShardRouter {
         &mut builder.batch
     }
 
-    /// Like [`Self::writer_for`], but also counts the series that the caller is about to write. A delta series
-    /// that write relabeling has changed is sent without an origin, because the rules may add up senders on purpose.
-    fn writer_for_series(
-        &mut self,
-        shard: ShardId,
-        additional_bytes: usize,
-        is_rewritten_delta: bool,
-    ) -> &mut BatchWriter {
-        self.writer_for(shard, additional_bytes);
-        let builder = &mut self.builders[self.last_builder];
-        if self.is_auxiliary {
-            builder.auxiliary_series.push(builder.series);
-        }
-        builder.origins.push(builder.series, if is_rewritten_delta { Origin::NONE } else { self.origin });
-        builder.series += 1;
-        &mut builder.batch
-    }
-
-    /// Splits a series over several batches and returns its label fingerprint.
-    fn add_oversized_series(
-        &mut self,
-        shard: ShardId,
-        labels: &[(&str, &str)],
-        label_bytes: usize,
-        data: &SeriesData<'_>,
-        is_rewritten_delta: bool,
-    ) -> u128 {
-        let mut unwritten = data.samples;
-        let mut exemplars = data.exemplars;
-        let mut fingerprint = 0;
-        while !unwritten.is_empty() || !exemplars.is_empty() {
-            let mut size = label_bytes + exemplar_bytes(exemplars);
-            let exceeds_target = |sample: &Sample| {
-                size += sample_bytes(sample);
-                size > TARGET_BATCH_BYTES
-            };
-            // Write at least one sample, even if it exceeds the target size.
-            let count = unwritten
-                .iter()
-                .position(exceeds_target)
-                .unwrap_or(unwritten.len())
-                .max(1)
-                .min(unwritten.len());
-
-            let (samples, remaining) = unwritten.split_at(count);
-            fingerprint = self
-                .writer_for_series(shard, TARGET_BATCH_BYTES, is_rewritten_delta)
-                .push_series(labels.iter().copied(), &SeriesData { samples, exemplars, delta: data.delta });
-            (unwritten, exemplars) = (remaining, &[]);
-        }
-        fingerprint
-    }
-
     /// Returns the encoded size in bytes of the data added so far, excluding metric metadata.
     #[must_use]
     pub fn bytes(&self) -> usize {
@@ -426,32 +390,9 @@ fn push_to_round(rounds: &mut BatchRounds, round: usize, shard_batch: ShardBatch
     rounds[round].push(shard_batch);
 }
 
-/// Returns an upper bound for a sample's encoded size.
-fn sample_bytes(sample: &Sample) -> usize {
-    match &sample.value {
-        SampleValue::Float(_) => 29,
-        SampleValue::Histogram(histogram) => {
-            let buckets = histogram.positive_buckets.len() + histogram.negative_buckets.len();
-            let spans = histogram.positive_spans.len() + histogram.negative_spans.len();
-            80 + 8 * (buckets + histogram.custom_values.len()) + 10 * spans
-        }
-    }
-}
-
-fn data_bytes(data: &SeriesData<'_>) -> usize {
-    data.samples.iter().map(sample_bytes).sum::<usize>() + exemplar_bytes(data.exemplars)
-}
-
-fn exemplar_bytes(exemplars: &[Exemplar]) -> usize {
-    let labels = |exemplar: &Exemplar| -> usize {
-        exemplar.labels.iter().map(|(name, value)| name.len() + value.len() + 4).sum()
-    };
-    exemplars.iter().map(|exemplar| labels(exemplar) + 20).sum()
-}
-
 #[cfg(test)]
 mod tests {
-    use tricord_model::{Batch, Labels, MetricMetadata, SeriesBatch, TraceId};
+    use tricord_model::{Batch, Labels, MetricMetadata, Sample, SeriesBatch, TraceId};
     use tricord_routing::{series_shard, trace_shard};
 
     use super::*;
@@ -526,7 +467,7 @@ mod tests {
         let rules = RequestRules::for_test(1, "[{action: labeldrop, regex: pod}]");
         let mut router = ShardRouter::new(Tenant::default(), 1, TenantLimits::default(), 1 << 20)
             .with_write_rules(Some(rules));
-        let origin = Origin { resource: 7, names: 8, details: 9 };
+        let origin = Origin { resource: 7, names: 8, details: 9, start_ms: 10 };
         router.set_origin(origin);
 
         for (name, label, delta) in [("a", "pod", true), ("b", "pod", false), ("c", "zone", true)] {

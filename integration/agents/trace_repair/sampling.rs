@@ -68,13 +68,14 @@ async fn rules_keep_their_share_of_traces_with_constant_id_suffixes() -> Result<
         let traces = (0..TRACES_PER_KIND).flat_map(|number| trace(kind, number, start_s * 1_000_000_000));
         send_spans(&client, &traces.collect::<Vec<_>>()).await?;
     }
-    // The first restart flushes the spans, which makes them due. The second reads the decisions from disk.
-    let mut counts = Vec::new();
-    for _ in 0..2 {
-        server.terminate().await?;
-        server.restart().await?;
-        counts.push(eventually(TIMEOUT, || count_kept(&client, start_s)).await?);
-    }
-    assert_eq!(counts[0], counts[1]);
+
+    // Only flushed spans are due for sampling.
+    client.flush().await?;
+    let counts = eventually(TIMEOUT, || count_kept(&client, start_s)).await?;
+
+    // The restart reads the decisions from disk.
+    server.terminate().await?;
+    server.restart().await?;
+    assert_eq!(eventually(TIMEOUT, || count_kept(&client, start_s)).await?, counts);
     Ok(())
 }

@@ -42,6 +42,7 @@ async fn replaces_wiped_members_without_creating_a_second_cluster() -> Result<()
             let ready = http.get("/health/ready", &[]).await?.text();
             let suggested_command = format!("tricord cluster replace {member} {address}");
             ensure!(ready.contains(&suggested_command), "{ready}");
+            ensure!(!ready.contains(&id), "the unauthenticated probe reveals the cluster ID: {ready}");
             Ok(())
         })
         .await?;

@@ -88,7 +88,7 @@ pub(super) async fn write_configuration(
 }
 
 /// Returns a file for each marker that is found in the subdirectories of `dir`. Files directly in it are logs.
-pub(super) fn search(dir: &Path, markers: &[String]) -> Result<BTreeMap<String, PathBuf>> {
+pub(crate) fn search(dir: &Path, markers: &[String]) -> Result<BTreeMap<String, PathBuf>> {
     let mut found = BTreeMap::new();
     let mut pending = vec![dir.to_owned()];
 

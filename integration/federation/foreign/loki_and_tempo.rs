@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use tricord_testkit::{SingleProcess, SpanKind, TestClient, TestSpan, TestStream};
 
 use super::{base_time_s, member};
-use crate::federation::{BINARY, EntryPoint, local_member};
+use crate::federation::{BINARY, EntryPoint, header, local_member};
 
 const SECOND: i64 = 1_000_000_000;
 /// This trace has spans in both clusters.
@@ -75,7 +75,16 @@ impl KindComparison {
         let (status, expected) = self.get(&self.native, path, params).await?;
         ensure!(status == 200 && expected.contains(marker), "{path} {params:?}: {status} {expected}");
         let (_, actual) = self.get(&self.foreign, path, params).await?;
-        let parse = |text: &str| serde_json::from_str::<Value>(text).ok();
+        // Volumes by step are computed from the lines, so they are exact.
+        let is_estimate = matches!(path, "/loki/api/v1/index/stats" | "/loki/api/v1/index/volume");
+        let parse = |text: &str| {
+            let mut body = serde_json::from_str::<Value>(text).ok()?;
+            if is_estimate {
+                body.as_object_mut()?.remove("warnings");
+            }
+            Some(body)
+        };
+        ensure!(actual.contains("Loki estimates") == is_estimate, "{path}: {actual}");
         ensure!(
             actual == expected || parse(&actual).is_some_and(|actual| Some(actual) == parse(&expected)),
             "{path} {params:?}:\n{actual}\n{expected}"
@@ -140,6 +149,8 @@ async fn a_tempo_member_gives_the_results_of_a_tricord_member() -> Result<()> {
     servers.check("/jaeger/api/services/shop/operations", &[], "op 2 1").await?;
 
     let client = servers.foreign.client();
+    let names = client.get("/jaeger/api/services", &[]).await?.success()?;
+    ensure!(header(&names, "x-tricord-warning").contains("only recent spans"), "{:?}", names.headers);
     let services = client.get("/api/v1/services", &[]).await?.success()?.text();
     ensure!(services.contains("members that are not Tricord clusters: eu"), "{services}");
     if cfg!(feature = "sql") {

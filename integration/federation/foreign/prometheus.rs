@@ -72,7 +72,8 @@ fn test_series(base_s: i64, cluster: Option<&str>) -> Vec<ReadSeries> {
     };
     vec![
         counter(3, &[("job", "web"), ("instance", "1"), ("region", "eu")]),
-        counter(5, &[("job", "web"), ("instance", "2")]),
+        // Remote read returns the same labels for this series as for the previous one.
+        counter(5, &[("job", "web"), ("instance", "1")]),
         counter(11, &[("job", "db"), ("instance", "3"), ("path", "/a \"b\" & c+d")]),
         ReadSeries {
             labels: labels("temperature", &[]),

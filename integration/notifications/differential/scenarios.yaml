@@ -92,7 +92,8 @@ two-webhooks:
   - fire: [{instance: c}]
   - expect: 5
 
-# The status and the common labels describe only the alerts that remain after truncation.
+# The common labels describe only the alerts that remain after truncation. One of those is always firing here, because Tricord
+# would otherwise select another.
 max-alerts:
   - fire: [{instance: a, zone: a}, {instance: b, zone: a}, {instance: c, zone: b}, {instance: d, zone: b}]
   - expect: 1

@@ -3,15 +3,15 @@
 use anyhow::{Result, ensure};
 use jiff::SignedDuration;
 use serde_json::json;
-use tricord_testkit::{eventually, items};
+use tricord_testkit::items;
 
 use crate::json_comparison::check_fields;
-use crate::notifications::TIMEOUT;
 use crate::notifications::api_clients::{AlertmanagerApi, id_of, parse_time};
 use crate::notifications::fixture::{
     EXTERNAL_URL, NotificationFixture, SINGLE_STEP_CHAIN, api_clients, paging_labels, sent_to,
 };
 use crate::rules::real_alertmanager::RealAlertmanager;
+use crate::webhook_receiver::ReceivedRequest;
 
 /// The time in which the test must acknowledge a page.
 const FIRST_STEP_WAIT: SignedDuration = SignedDuration::from_secs(5);
@@ -68,7 +68,7 @@ async fn only_an_unacknowledged_page_reaches_the_substitute() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn acknowledgement_ends_at_its_timeout_and_at_a_higher_severity() -> Result<()> {
+async fn acknowledgement_ends_at_its_timeout_and_does_not_cover_a_new_alert() -> Result<()> {
     let fixture = NotificationFixture::with_chains(SINGLE_STEP_CHAIN).await?;
     let (receiver, tricord) = (&fixture.receiver, fixture.start().await?);
     let (alerts, on_call) = api_clients(&tricord.client());
@@ -82,16 +82,22 @@ async fn acknowledgement_ends_at_its_timeout_and_at_a_higher_severity() -> Resul
 
     on_call.acknowledge(id).await?;
     alerts.fire(&labels("info")).await?;
-    let page = eventually(TIMEOUT, || async {
-        let page = on_call.page(id).await?;
-        ensure!(page["alert_count"] == 2, "{page}");
-        Ok(page)
-    })
-    .await?;
-    ensure!(page["state"] == "acknowledged", "a lower severity reopened the page: {page}");
+    let joined = receiver.wait_for_nth(2, sent_to("first-responder", "Down")).await?;
+    ensure!(joined.text("/alerts/0/labels/severity") == "info", "{joined:?}");
+
+    // The link of the first notification covers only its alert.
+    let link = |request: &ReceivedRequest| request.text("/page/acknowledgeURL").replace(EXTERNAL_URL, "");
+    tricord.client().post_form(&link(&first), &[]).await?.success()?;
+    check_fields(&on_call.page(id).await?, &json!({"state": "open", "alert_count": 2}))?;
+    tricord.client().post_form(&link(&joined), &[]).await?.success()?;
+    check_fields(&on_call.page(id).await?, &json!({"state": "acknowledged"}))?;
+
+    // So does the revision of a screen.
+    let shown = on_call.page(id).await?["revision"].take();
     alerts.fire(&labels("critical")).await?;
-    let reopened = receiver.wait_for_nth(2, sent_to("first-responder", "Down")).await?;
+    let reopened = receiver.wait_for_nth(3, sent_to("first-responder", "Down")).await?;
     ensure!(reopened.alerts().len() == 3 && reopened.text("/page/id") == id, "{reopened:?}");
+    on_call.post(&format!("pages/{id}/acknowledge?revision={shown}"), &json!({})).await?;
     check_fields(&on_call.page(id).await?, &json!({"state": "open", "severity": "critical"}))
 }
 

@@ -225,7 +225,7 @@ rules:
   - service: shop
     owner: Shop, and bank
   inspection_interval: 30s
-  incident_notifications: critical
+  incident_notifications: warning
 operator:
   enabled: true
   kubeconfig: /etc/tricord/kubeconfig

@@ -181,7 +181,7 @@ rules:
   log_lines: 7
   services: [{ service: shop, owner: 'Shop, and bank' }]
   inspection_interval: 30s
-  incident_notifications: critical
+  incident_notifications: warning
 operator:
   enabled: true
   kubeconfig: /etc/tricord/kubeconfig

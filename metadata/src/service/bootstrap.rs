@@ -249,7 +249,10 @@ impl MetadataMember {
             && let Some((caller_cluster, hint)) = self.calling_cluster().zip(self.lost_disk_hint())
             && !is_being_recovered(&caller_cluster)
         {
-            return Err(Error::new(ErrorKind::Conflict, format!("a cluster already exists: {hint}")));
+            return Err(Error::new(
+                ErrorKind::Conflict,
+                format!("cluster {caller_cluster} already exists: {hint}"),
+            ));
         }
         responses.into_iter().try_for_each(|(.., peer)| peer.map(|_| ()))
     }

@@ -1,12 +1,20 @@
 //! The cluster's format level: the highest level that all metadata members and data nodes support. Processes
 //! can be upgraded in any order, because a new format is used only after all of them can read it.
 
+use std::time::Duration;
+
+use futures::future::join_all;
+use tokio::time::timeout;
 use tricord_routing::FORMAT_LEVEL;
+use tricord_wire::proto::metadata::raft_request::Kind;
 use tricord_wire::{Error, ErrorKind};
 
 use super::MetadataMember;
 use crate::raft::RaftGroup;
 use crate::state::{ClusterState, MetadataCommand};
+
+/// Well below the time for which a client waits for one member.
+const VERSION_PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The display name of a member or data node, and its highest supported format level if it has reported one.
 type NodeFormatLevel = (String, Option<u32>);
@@ -52,6 +60,24 @@ impl MetadataMember {
             None => Some(format!("{name} has not reported its version")),
         };
         self.reported_format_levels(group, state).into_iter().filter_map(describe).collect()
+    }
+
+    /// Fails if a running member does not know pushed groups. It would keep them when their tenant is deleted, and so diverge
+    /// from the others. A format level would prevent a rollback, and a member that is down must not block heartbeats.
+    pub(super) async fn require_pushed_groups(&self, group: &RaftGroup) -> Result<(), Error> {
+        let addresses = group.other_members();
+        let mut probes = Vec::new();
+        for address in &addresses {
+            probes.push(timeout(VERSION_PROBE_TIMEOUT, self.send_probe(address, Kind::Who)));
+        }
+
+        for (address, response) in addresses.iter().zip(join_all(probes).await) {
+            if matches!(response, Ok(Ok(member)) if member.member != 0 && !member.knows_pushed_groups) {
+                let message = format!("metadata member {address} runs an older version");
+                return Err(Error::new(ErrorKind::Invalid, message));
+            }
+        }
+        Ok(())
     }
 
     /// Fails until the cluster has format level 2. Call this before writing a command that older versions

@@ -1,91 +1,36 @@
 //! RPC handlers of the metadata service. Only the leader serves calls that change the state or need its
-//! latest version.
+//! latest version. The longer handlers are in the sibling modules.
 
 use std::time::Instant;
 
 use tricord_auth::audit_detail;
-use tricord_metadata_client::convert;
-use tricord_metadata_client::namespaces::SPREAD_STREAMS;
-use tricord_model::{Epoch, NodeId, ShardId, Tenant};
-use tricord_routing::{FORMAT_LEVEL, RestoreState, StoredWriteRules};
+use tricord_metadata_client::namespaces::INGESTER_WRITABLE;
+use tricord_model::NodeId;
+use tricord_routing::{FORMAT_LEVEL, RestoreState, short_cluster_id};
 use tricord_wire::proto::metadata as pb;
 use tricord_wire::proto::metadata::raft_request::Kind;
 use tricord_wire::{Error, ErrorKind, Metadata, ResponseStream};
 
-use super::requests::{MAX_STRING_BYTES, credential_change, node_info};
-use super::{MetadataMember, members};
-use crate::drain;
-use crate::process_registry;
+use super::MetadataMember;
+use super::requests::MAX_STRING_BYTES;
 use crate::raft::MemberIdentity;
-use crate::state::{CommandReply, MetadataCommand};
+use crate::state::MetadataCommand;
 
-/// The format level from which all members store the origins of browser tokens.
-const BROWSER_TOKENS_FORMAT_LEVEL: u32 = 5;
-/// Maximum number of registered processes.
-const MAX_NODES: usize = 4096;
 /// Maximum number of unusable jobs in a scraper's lease. It must exceed the number of scrape jobs that a tenant can store.
 const MAX_UNUSABLE_JOBS: usize = 1024;
 
 #[async_trait::async_trait]
 impl Metadata for MetadataMember {
     async fn register(&self, request: pb::RegisterRequest) -> Result<pb::RegisterResponse, Error> {
-        self.record_foreign_call(&request.cluster_id, None);
-        let group = self.require_leader()?;
-        self.check_cluster(&request.cluster_id)?;
-
-        let info = node_info(&request)?;
-        if request.node == 0 && self.state().nodes.len() >= MAX_NODES {
-            return Err(Error::new(
-                ErrorKind::Limit,
-                format!("the limit of {MAX_NODES} registered processes has been reached"),
-            ));
-        }
-
-        self.check_registration(&info)?;
-
-        let CommandReply::Node(node) =
-            self.write_batched(&group, MetadataCommand::Register { token: request.token, info }).await?
-        else {
-            return Err(Error::internal("unexpected reply to a registration"));
-        };
-        self.controller.lock().on_register(node, Instant::now());
-        self.wake.notify_one();
-
-        let state = self.state();
-        let shards = state.shards.len() as u32;
-        Ok(pb::RegisterResponse { node: node.0, cluster_id: state.cluster_id.clone(), shards })
+        self.register_node(request).await
     }
 
     async fn heartbeat(&self, request: pb::HeartbeatRequest) -> Result<pb::HeartbeatResponse, Error> {
-        self.record_foreign_call(&request.cluster_id, None);
-        self.step_down_if_superseded(&request.cluster_id, request.followed_version)?;
-        self.require_leader()?;
-        self.check_cluster(&request.cluster_id)?;
-        let state = self.state();
-        let node = NodeId(request.node);
-        let Some(registered) = state.nodes.get(&node) else {
-            return Err(Error::new(ErrorKind::NotFound, format!("node {node} is not registered")));
-        };
-        let liveness_changed = request.leaving == registered.info.alive;
-        self.metrics.heartbeats.inc();
-        self.controller.lock().on_heartbeat(node, request, Instant::now());
-        if liveness_changed {
-            self.wake.notify_one();
-        }
-        Ok(pb::HeartbeatResponse { map_version: state.version, lease_ms: self.config.node_lease.as_millis() })
+        self.record_heartbeat(request)
     }
 
     async fn visit(&self, request: pb::HeartbeatRequest) -> Result<pb::HeartbeatResponse, Error> {
-        self.record_foreign_call(&request.cluster_id, None);
-        self.require_leader()?;
-        self.check_cluster(&request.cluster_id)?;
-
-        if let Some(address) = request.address.as_ref().filter(|_| request.leaving) {
-            self.controller.lock().health.remove_report(&address.rpc);
-        }
-        self.controller.lock().processes.on_heartbeat(request, Instant::now());
-        let lease_ms = self.config.node_lease.as_millis();
-        Ok(pb::HeartbeatResponse { map_version: self.state().version, lease_ms })
+        self.record_stateless_heartbeat(request)
     }
 
     async fn report_health(&self, report: pb::HealthReport) -> Result<pb::HealthResponse, Error> {
@@ -103,119 +48,11 @@ impl Metadata for MetadataMember {
     }
 
     async fn propose(&self, request: pb::ProposeRequest) -> Result<pb::ProposeResponse, Error> {
-        let group = self.require_leader()?;
-        self.check_cluster(&request.cluster_id)?;
-
-        let from = NodeId(request.from_node);
-        let expected = Epoch(request.expected_epoch);
-        let command = if request.restore {
-            MetadataCommand::Restore { from, expected, shard: ShardId(request.shard) }
-        } else {
-            let proposed = request
-                .wish
-                .ok_or_else(|| Error::new(ErrorKind::Invalid, "the proposal has no shard configuration"))?;
-            if proposed.shard != request.shard || proposed.in_sync.len() + proposed.joining.len() > MAX_NODES
-            {
-                return Err(Error::new(
-                    ErrorKind::Invalid,
-                    "the proposal is for a different shard or lists too many nodes",
-                ));
-            }
-
-            let proposed = convert::config_from_proto(&proposed);
-            let state = self.state();
-            if self.controller.lock().health.should_defer(&state, &proposed) {
-                let message =
-                    "the follower stays in sync for now, because the primary's network seems to be at fault";
-                return Err(Error::new(ErrorKind::Conflict, message));
-            }
-            MetadataCommand::Propose { from, expected, proposed }
-        };
-
-        match self.write_batched(&group, command).await? {
-            CommandReply::Proposal { accepted, config, message } => {
-                let counter = if accepted {
-                    &self.metrics.proposals_accepted
-                } else {
-                    &self.metrics.proposals_rejected
-                };
-                counter.inc();
-                tracing::debug!(%from, shard = request.shard, accepted, message, "processed shard configuration proposal");
-                self.wake.notify_one();
-                if !accepted && config.epoch == expected {
-                    self.check_may_confirm_epoch()?;
-                }
-
-                let config = Some(convert::config_to_proto(&config));
-                let min_insync = Some(self.state().min_insync);
-                Ok(pb::ProposeResponse { accepted, config, message, min_insync })
-            }
-            _ => Err(Error::internal("unexpected reply to a proposal")),
-        }
+        self.decide_proposal(request).await
     }
 
     async fn status(&self, _request: pb::MetadataStatusRequest) -> Result<pb::MetadataStatusResponse, Error> {
-        let group = self.require_leader()?;
-        group.ensure_linearizable().await?;
-
-        let status = group.leader_status();
-        let now = Instant::now();
-        let state = self.state();
-        let upgrade_blockers = self.upgrade_blockers(&group, &state);
-        let targets = state.target_nodes.iter();
-        let targets = targets
-            .map(|targets| pb::ShardHomes { nodes: targets.iter().map(|node| node.0).collect() })
-            .collect();
-
-        let controller = self.controller.lock();
-        let draining = state.data_nodes().filter(|node| node.draining);
-        let input = controller.placement_input(&state, now);
-        let drains = draining
-            .map(|node| drain::progress(&state, &input, node.id, controller.initial_drain_replicas(node.id)));
-
-        let dead_nodes = controller.dead_nodes(now);
-        let dead_nodes = dead_nodes.map(|(node, remaining)| pb::AbsentNode {
-            node: node.0,
-            gone_in_ms: remaining.as_millis() as u64,
-        });
-
-        let reports = controller.last_heartbeats().iter().map(|(node, heartbeat)| pb::NodeReport {
-            node: node.0,
-            heartbeat_age_ms: now.duration_since(heartbeat.received_at).as_millis() as u64,
-            replicas: heartbeat.request.replicas.clone(),
-            disk_used_bytes: heartbeat.request.disk_used_bytes,
-            disk_free_bytes: heartbeat.request.disk_free_bytes,
-            disk_total_bytes: heartbeat.request.disk_total_bytes,
-        });
-
-        Ok(pb::MetadataStatusResponse {
-            map: Some(self.map_with_deletion_progress(&state)),
-            leader: status.leader,
-            members: members::member_statuses(&group),
-            reports: reports.collect(),
-            raft_term: status.term,
-            raft_applied: status.applied,
-            homes: targets,
-            drains: drains.collect(),
-            absent: dead_nodes.collect(),
-            processes: controller.processes.processes(now),
-            without_inspection: controller.processes.without_inspection(),
-            tenants: process_registry::aggregate_tenant_usage(controller.all_heartbeats()),
-            credentials: controller.processes.credential_usage(),
-            behind: upgrade_blockers,
-            warnings: [
-                controller.processes.setting_conflicts(),
-                process_registry::collect_warnings(controller.all_heartbeats()),
-            ]
-            .concat(),
-            problems: controller
-                .health
-                .problems()
-                .chain(controller.all_heartbeats().flat_map(|heartbeat| heartbeat.problems.clone()))
-                .take(process_registry::MAX_WARNINGS)
-                .collect(),
-            pending_min_insync: state.pending_min_insync,
-        })
+        self.fetch_status().await
     }
 
     async fn init(&self, request: pb::InitRequest) -> Result<pb::InitResponse, Error> {
@@ -237,28 +74,7 @@ impl Metadata for MetadataMember {
     }
 
     async fn drain(&self, request: pb::DrainRequest) -> Result<pb::DrainResponse, Error> {
-        let group = self.require_leader()?;
-        let node = NodeId(request.node);
-        let draining = self.state().nodes.get(&node).map(|node| node.info.draining);
-        let draining =
-            draining.ok_or_else(|| Error::new(ErrorKind::NotFound, format!("node {node} not found")))?;
-
-        if draining == request.undo {
-            audit_detail("request", &format!("{request:?}"));
-            if !request.undo {
-                let state = self.state();
-                let now = Instant::now();
-                let input = self.controller.lock().placement_input(&state, now);
-                drain::validate(&state, &input, node, request.allow_fewer_copies)?;
-            }
-            group.write(MetadataCommand::Drain { node, undo: request.undo }).await?;
-            self.wake.notify_one();
-        }
-
-        let state = self.state();
-        let input = self.controller.lock().placement_input(&state, Instant::now());
-        let waits_for = drain::describe_blockers(&state, &input, node);
-        Ok(pb::DrainResponse { remaining: state.replica_count(node), waits_for })
+        self.drain_node(request).await
     }
 
     async fn gone(&self, request: pb::GoneRequest) -> Result<pb::GoneResponse, Error> {
@@ -278,31 +94,7 @@ impl Metadata for MetadataMember {
     }
 
     async fn set_limits(&self, request: pb::SetLimitsRequest) -> Result<pb::SetLimitsResponse, Error> {
-        let group = self.require_leader()?;
-        audit_detail("tenant", &request.tenant);
-        let tenant = Tenant::new(&request.tenant)?;
-        if tenant == Tenant::self_monitoring() {
-            return Err(Error::new(
-                ErrorKind::Invalid,
-                "cannot set limits for Tricord's self-monitoring tenant",
-            ));
-        }
-
-        let limits = convert::limits_from_proto(&request.limits.unwrap_or_default());
-        if limits.profile_rate.is_some() {
-            self.require_level(&group, tricord_routing::PROFILES_FORMAT_LEVEL)?;
-        }
-        if !limits.fits_format_level_1() {
-            self.require_level_2(&group)?;
-        }
-
-        let command =
-            MetadataCommand::Limits { tenant: request.tenant.clone(), limits, clear: request.clear };
-        group.write(command).await?;
-
-        let state = self.state();
-        let limits = state.limits.get(&request.tenant).map(convert::limits_to_proto);
-        Ok(pb::SetLimitsResponse { limits })
+        self.update_limits(request).await
     }
 
     async fn delete_tenant(
@@ -317,41 +109,14 @@ impl Metadata for MetadataMember {
         &self,
         request: pb::SetWriteRulesRequest,
     ) -> Result<pb::SetWriteRulesResponse, Error> {
-        let group = self.require_leader()?;
-        let pb::SetWriteRulesRequest { tenant, text, expected } = request;
-        if Tenant::new(&tenant)? == Tenant::self_monitoring() {
-            let message = "cannot set write relabeling rules for Tricord's self-monitoring tenant";
-            return Err(Error::new(ErrorKind::Invalid, message));
-        }
-        self.require_level(&group, StoredWriteRules::FORMAT_LEVEL)?;
-        match group.write(MetadataCommand::WriteRules { tenant, text, expected }).await? {
-            CommandReply::Revision(revision) => {
-                Ok(pb::SetWriteRulesResponse { revision, map_version: self.state().version })
-            }
-            _ => Err(Error::internal("unexpected reply to a change of write relabeling rules")),
-        }
+        self.update_write_rules(request).await
     }
 
     async fn set_credential(
         &self,
         request: pb::SetCredentialRequest,
     ) -> Result<pb::SetCredentialResponse, Error> {
-        let group = self.require_leader()?;
-        let pb::SetCredentialRequest { name, tenants, rights, remove, .. } = &request;
-        // `withdraw` is omitted, because an operator may have passed the secret instead of its ID.
-        let revokes = *remove || !request.withdraw.is_empty();
-        audit_detail("token", &format!("{name} tenants={tenants:?} rights={rights:?} revokes={revokes}"));
-
-        self.require_level_2(&group)?;
-        if !request.origins.is_empty() {
-            self.require_level(&group, BROWSER_TOKENS_FORMAT_LEVEL)?;
-        }
-        let name = request.name.clone();
-        group.write(MetadataCommand::Credential(credential_change(request)?)).await?;
-        let state = self.state();
-        let credential =
-            state.credentials.get(&name).map(|credential| convert::credential_to_proto(&name, credential));
-        Ok(pb::SetCredentialResponse { credential })
+        self.update_credential(request).await
     }
 
     async fn rule_groups(&self, request: pb::RuleGroupsRequest) -> Result<pb::RuleGroupsResponse, Error> {
@@ -407,10 +172,10 @@ impl Metadata for MetadataMember {
         &self,
         request: pb::CommitRecordsRequest,
     ) -> Result<pb::CommitRecordsResponse, Error> {
-        if !SPREAD_STREAMS.contains(&request.collection) {
+        if !INGESTER_WRITABLE.iter().any(|namespace| namespace.contains(&request.collection)) {
             return Err(Error::new(
                 ErrorKind::Invalid,
-                "this call can change only the shard counts of log streams",
+                "this call can change only pushed groups and the shard counts of log streams",
             ));
         }
         self.update_records(request).await
@@ -500,8 +265,11 @@ impl MetadataMember {
         if self.is_cluster_unused() {
             return Err(self.unused_cluster_error(cluster_id));
         }
-        let message =
-            format!("the caller belongs to cluster {cluster_id}, but this is cluster {}", state.cluster_id);
+        let message = format!(
+            "the caller belongs to cluster {}, but this is cluster {}",
+            short_cluster_id(cluster_id),
+            short_cluster_id(&state.cluster_id)
+        );
         Err(Error::new(ErrorKind::Invalid, message))
     }
 

@@ -5,7 +5,7 @@
 use std::time::{Duration, Instant};
 
 use tokio::time::timeout;
-use tricord_routing::FORMAT_LEVEL;
+use tricord_routing::{FORMAT_LEVEL, short_cluster_id};
 use tricord_wire::proto::metadata::raft_request::Kind;
 use tricord_wire::proto::metadata::{RaftRequest, RaftResponse};
 use tricord_wire::{Error, ErrorKind};
@@ -87,13 +87,14 @@ impl MetadataMember {
     pub(super) fn lost_disk_hint(&self) -> Option<String> {
         let address = &self.config.advertise;
         let Some(ForeignClusterCall { cluster_id, member, .. }) = self.recent_foreign_call() else {
-            let cluster_id = self.process_cluster.get()?;
+            let cluster_id = short_cluster_id(self.process_cluster.get()?);
             return Some(format!(
                 "the process at {address} belongs to cluster {cluster_id}, but is not in its metadata group; \
                  check that the members in --metadata are running, and add it with `tricord cluster join {address}`"
             ));
         };
 
+        let cluster_id = short_cluster_id(&cluster_id);
         Some(match member {
             Some(member) => format!(
                 "cluster {cluster_id} expects member {member} at {address}, but its directory is empty; \
@@ -160,6 +161,7 @@ impl MetadataMember {
                     awaits_import,
                     scrubbed_version: self.deletions.lock().scrubbed_version,
                     format_level,
+                    knows_pushed_groups: true,
                     ..Default::default()
                 }
             }

@@ -1,6 +1,6 @@
 //! RPC handlers for reading, changing and importing the collections of the configuration store.
 
-use tricord_metadata_client::namespaces::{NOTIFICATIONS, Namespace, RULE_GROUPS};
+use tricord_metadata_client::namespaces::{NOTIFICATIONS, Namespace, PUSHED_GROUPS, RULE_GROUPS};
 use tricord_metadata_client::{RECORDS_FORMAT_LEVEL, RuleKey};
 use tricord_model::Tenant;
 use tricord_routing::{STORE_FORMAT_LEVEL, group_generation};
@@ -62,6 +62,9 @@ impl MetadataMember {
 
         let level = if *namespace == NOTIFICATIONS { RECORDS_FORMAT_LEVEL } else { STORE_FORMAT_LEVEL };
         self.require_level(&group, level)?;
+        if *namespace == PUSHED_GROUPS && self.state().records.revision(&collection) == 0 {
+            self.require_pushed_groups(&group).await?;
+        }
 
         let commit = build_commit(&collection, base_revision, commit_id, changes);
         self.state().records.check_limits(&commit)?;

@@ -4,6 +4,7 @@
 //! they cannot distinguish that from a first start and create a second cluster. The data nodes of the
 //! original cluster never join it, so it stays without data, and `tricord cluster recover` may discard it.
 
+use tricord_routing::short_cluster_id;
 use tricord_wire::{Error, ErrorKind};
 
 use super::MetadataMember;
@@ -23,9 +24,10 @@ impl MetadataMember {
     /// and `tricord cluster recover` can read their shard map.
     pub(super) fn unused_cluster_error(&self, caller_cluster_id: &str) -> Error {
         let message = format!(
-            "the caller belongs to cluster {caller_cluster_id}, but this metadata member belongs to the new, empty cluster \
+            "the caller belongs to cluster {}, but this metadata member belongs to the new, empty cluster \
              {}; if the metadata disks were lost, run `tricord cluster recover`",
-            self.state().cluster_id
+            short_cluster_id(caller_cluster_id),
+            short_cluster_id(&self.state().cluster_id)
         );
         Error::new(ErrorKind::Unavailable, message)
     }

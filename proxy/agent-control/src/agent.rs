@@ -1,10 +1,13 @@
 //! The state of one agent, and how messages and policies change it.
 
-use bytes::Bytes;
+use std::collections::BTreeMap;
+use std::ops::Range;
+
 use serde::{Deserialize, Serialize};
 use tricord_api::types::agents::{AgentIdentity, ConfigStatus};
 use tricord_model::HumanDuration;
 
+use crate::observation::{Observation, is_default};
 use crate::opamp::{AgentMessage, ConfigOffer};
 use crate::policy::PolicySet;
 
@@ -16,10 +19,6 @@ pub(crate) struct ConfigAssignment {
     pub(crate) hash: String,
     pub(crate) policy: Option<String>,
     pub(crate) revision: Option<u64>,
-    /// `None` if the agent already had the configuration.
-    pub(crate) offered_ms: Option<i64>,
-    /// How often the agent has become unhealthy since the assignment.
-    pub(crate) unhealthy_count: u32,
     /// The time of the policy snapshot that made the assignment.
     snapshot_ms: i64,
 }
@@ -31,16 +30,31 @@ pub(crate) struct AgentState {
     pub(crate) identity: AgentIdentity,
     pub(crate) host: String,
     pub(crate) assignment: ConfigAssignment,
+    /// By the hash of the revision. A withdrawn observation remains until it is stored.
+    pub(crate) observations: BTreeMap<String, Observation>,
+    /// The last gap between two messages that began in an observation period and exceeded the silence timeout.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) last_silence: Option<Range<i64>>,
+    /// The time of the first message after the registry lost the agent, if it has a stored observation.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) returned_ms: Option<i64>,
+    #[serde(skip_serializing_if = "is_default")]
     pub(crate) unhealthy_since_ms: Option<i64>,
+    #[serde(skip_serializing_if = "is_default")]
     pub(crate) is_disconnected: bool,
     /// The last configuration or health error.
+    #[serde(skip_serializing_if = "is_default")]
     pub(crate) error: String,
     accepts_config: bool,
-    reported_hash: String,
+    /// Whether the agent does not have the capability `ReportsRemoteConfig`.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) omits_status: bool,
+    pub(crate) reported_hash: String,
     reported_status: ConfigStatus,
     /// Outlives the report of the failure, because an agent that reverts by itself then reports its old
     /// configuration as applied.
-    failed_hash: String,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) failed_hash: String,
 }
 
 impl AgentState {
@@ -55,16 +69,14 @@ impl AgentState {
             }
         }
         self.accepts_config = message.accepts_config.unwrap_or(self.accepts_config);
+        self.omits_status = message.omits_status.unwrap_or(self.omits_status);
         self.is_disconnected = message.is_disconnecting;
         match &message.health {
             // A supervisor reports bad health when it shuts down, and the downtime is no failure.
             _ if message.is_disconnecting => self.unhealthy_since_ms = None,
             Some(Ok(())) => self.unhealthy_since_ms = None,
             Some(Err(error)) => {
-                if self.unhealthy_since_ms.is_none() {
-                    self.unhealthy_since_ms = Some(now_ms);
-                    self.assignment.unhealthy_count = self.assignment.unhealthy_count.saturating_add(1);
-                }
+                self.unhealthy_since_ms.get_or_insert(now_ms);
                 self.error.clone_from(error);
             }
             None => {}
@@ -84,8 +96,8 @@ impl AgentState {
     ///
     /// An agent that no policy selects keeps its configuration. OpAMP can withdraw one only by offering an
     /// empty configuration, which stops a Collector.
-    pub(crate) fn assign(&mut self, policies: &PolicySet, now_ms: i64) -> Option<ConfigOffer> {
-        if !self.accepts_config || self.is_disconnected {
+    pub(crate) fn assign(&mut self, policies: &PolicySet) -> Option<ConfigOffer> {
+        if !self.accepts_config {
             return None;
         }
         let selected = policies.resolve(&self.identity, |spec| spec.config.is_some());
@@ -103,8 +115,6 @@ impl AgentState {
                 hash: hash.clone(),
                 policy: selected.map(|(policy, _)| policy.name.clone()),
                 revision: selected.map(|(_, revision)| revision.number),
-                offered_ms: (hash != self.reported_hash).then_some(now_ms),
-                unhealthy_count: 0,
                 snapshot_ms: policies.loaded_ms,
             };
         }
@@ -112,6 +122,21 @@ impl AgentState {
         let file = selected.and_then(|(_, revision)| revision.spec.config.as_ref())?;
         let is_needed = hash != self.reported_hash && hash != self.failed_hash;
         is_needed.then(|| ConfigOffer { hash, file: file.clone() })
+    }
+
+    /// Returns whether the agent has sent its description since the registry last lost it.
+    pub(crate) fn is_described(&self) -> bool {
+        !self.identity.instance.is_empty()
+    }
+
+    /// Returns whether the assignment is a revision that is newer than `policies`.
+    pub(crate) fn is_ahead_of(&self, policies: &PolicySet) -> bool {
+        let ConfigAssignment { hash, policy, snapshot_ms, .. } = &self.assignment;
+        policy.is_some() && policies.loaded_ms < *snapshot_ms && policies.find_revision(hash).is_none()
+    }
+
+    pub(crate) fn has_applied(&self, hash: &str) -> bool {
+        self.reported_hash == hash && self.reported_status == ConfigStatus::Applied
     }
 
     pub(crate) fn has_rejected(&self, hash: &str) -> bool {
@@ -132,7 +157,8 @@ impl AgentState {
 /// An agent as the data node last saw it.
 #[derive(Debug, Default)]
 pub(crate) struct AgentRecord {
-    pub(crate) uid: Bytes,
+    /// The instance UID in hexadecimal.
+    pub(crate) uid: String,
     pub(crate) sequence: u64,
     pub(crate) last_seen_ms: i64,
     pub(crate) idle_ms: u64,

@@ -1,19 +1,22 @@
 //! The entry points for agents, samplers and administrators.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
-use tricord_api::types::agents::{
-    AgentIdentity, AgentList, AgentListParams, ConfigStatus, PolicyReport, SamplingRates,
-};
-use tricord_model::Tenant;
+use tokio::runtime::Handle;
+use tokio::time::{sleep, timeout};
+use tricord_api::types::agents::{AgentIdentity, AgentList, AgentListParams, PolicyReport, SamplingRates};
+use tricord_correlation::{CorrelationSession, Period};
+use tricord_model::time_units::HOUR_MS;
+use tricord_model::{ROOT_SAMPLED_METRIC, SERVICE_GRAPH_PREFIX, SPAN_METRICS_PREFIX, Tenant};
 use tricord_proxy_engine::edit_lock::Precondition;
-use tricord_proxy_engine::{Engine, Error};
-use tricord_runtime::{Metrics, Shutdown};
+use tricord_proxy_engine::{Engine, Error, TenantSet, stored_tenants};
+use tricord_runtime::{Metrics, Shutdown, now_ms};
 
+use crate::exchange::Exchange;
 use crate::opamp::{AgentMessage, ServerMessage};
 use crate::registry;
 use crate::report::{describe_policy, filter_agents};
@@ -22,28 +25,135 @@ use crate::watcher::PolicyWatcher;
 
 /// Maximum number of tenants whose policies one proxy watches.
 const MAX_WATCHERS: usize = 10_000;
+/// The pause between two searches for active rollouts doubles, because shards open at different times.
+const MIN_RESUME_BACKOFF: Duration = Duration::from_secs(1);
+const MAX_RESUME_BACKOFF: Duration = Duration::from_secs(64);
+/// How long a query waits for the data that decides whether its counts need a warning.
+const SAMPLING_WARNING_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long queries reuse that decision for a tenant without a watcher.
+const SAMPLING_CACHE_TTL: Duration = Duration::from_secs(3);
+/// The same if that data could not be loaded.
+const SAMPLING_RETRY_BACKOFF: Duration = Duration::from_secs(30);
+const SAMPLING_WARNING: &str = "an agent policy samples traces, or has done so; counts of spans that do not record \
+     their sampling rate can be too low";
+const ROOT_SAMPLED_WARNING: &str = "a Jaeger sampler records its sampling rate only in root spans, or a rate is \
+     invalid; counts of spans can be too low, but entities apply Jaeger's rates";
+/// The span metric that has samples while counts cannot be delivered.
+const OUTAGE_METRIC: &str = "traces_spanmetrics_outage_intervals_total";
+const OUTAGE_WARNING: &str =
+    "a shard was unavailable in this time range; span metrics and the service graph can be late or too low";
+/// The span metric that has samples when spans arrive for a day in cold storage.
+const COLD_WRITES_METRIC: &str = "traces_spanmetrics_cold_writes_total";
+const COLD_WRITES_WARNING: &str = "spans arrived for a day in cold storage; if they were resent, span metrics \
+     and the service graph count them twice";
+
+/// The data from which a response counts spans.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CountSource {
+    /// Only stored spans.
+    Spans,
+    /// Span metrics or the service graph, and possibly stored spans.
+    SpanMetrics,
+}
+
+/// Returns whether `text` has the name of a metric that counts spans.
+#[must_use]
+pub fn names_span_metrics(text: &str) -> bool {
+    text.contains(SPAN_METRICS_PREFIX) || text.contains(SERVICE_GRAPH_PREFIX)
+}
+
+/// A reason why counts of spans can be too low.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+enum SamplingCause {
+    Policy,
+    /// The metric `name` has series in the time range.
+    Metric {
+        name: &'static str,
+        start_ms: i64,
+        end_ms: i64,
+    },
+}
+
+impl SamplingCause {
+    /// Extends the range to whole hours, so that successive queries share a cache entry.
+    fn from_metric(name: &'static str, start_ms: i64, end_ms: i64) -> Self {
+        let now_ms = now_ms();
+        let start_of_hour = |time_ms: i64| time_ms.min(now_ms).max(0) / HOUR_MS * HOUR_MS;
+        Self::Metric { name, start_ms: start_of_hour(start_ms), end_ms: start_of_hour(end_ms) + HOUR_MS }
+    }
+}
 
 /// The control plane of one proxy. Its methods fail with [`Error::Unavailable`] if they need a missing shard.
 pub struct ControlPlane {
     engine: Arc<Engine>,
     watchers: Mutex<HashMap<Tenant, Arc<PolicyWatcher>>>,
+    /// Whether a cause applies to a tenant, and when that must be checked again.
+    sampling_cache: Mutex<HashMap<(Tenant, SamplingCause), (bool, Instant)>>,
     shutdown: Shutdown,
     messages: Counter,
     halts: Counter,
 }
 
 impl ControlPlane {
-    /// Creates a control plane. It does no work for a tenant before the tenant's first request.
+    /// Creates a control plane. Within a runtime, it resumes the active rollouts in the background.
     #[must_use]
     pub fn new(engine: Arc<Engine>, metrics: &Metrics, shutdown: Shutdown) -> Arc<Self> {
-        Arc::new(Self {
+        let plane = Arc::new(Self {
             engine,
             watchers: Mutex::default(),
+            sampling_cache: Mutex::default(),
             shutdown,
             messages: metrics.counter("tricord_proxy_opamp_messages_total", "OpAMP messages and keepalives"),
             halts: metrics
                 .counter("tricord_proxy_agent_rollout_halts_total", "Rollouts halted because agents failed"),
-        })
+        });
+
+        if let Ok(runtime) = Handle::try_current() {
+            let plane = Arc::clone(&plane);
+            runtime.spawn(async move {
+                tokio::select! {
+                    () = plane.resume_rollouts() => {}
+                    () = plane.shutdown.cancelled() => {}
+                }
+            });
+        }
+        plane
+    }
+
+    /// Starts the watchers of the tenants with active rollouts, whose agents may all be silent.
+    async fn resume_rollouts(self: &Arc<Self>) {
+        let mut visited = BTreeSet::new();
+        let mut backoff = MIN_RESUME_BACKOFF;
+        loop {
+            sleep(backoff).await;
+            match self.visit_tenants(&mut visited).await {
+                Ok(()) if backoff == MAX_RESUME_BACKOFF => return,
+                Ok(()) => {}
+                Err(error) => tracing::debug!(%error, "cannot search for active agent rollouts"),
+            }
+            backoff = (2 * backoff).min(MAX_RESUME_BACKOFF);
+        }
+    }
+
+    /// Reads the policies of each tenant that is not in `visited`. An error does not hold up other tenants.
+    async fn visit_tenants(self: &Arc<Self>, visited: &mut BTreeSet<Tenant>) -> Result<(), Error> {
+        let mut result = Ok(());
+        for tenant in stored_tenants::list(&self.engine).await? {
+            if visited.contains(&tenant) {
+                continue;
+            }
+            let loaded = self.store(&tenant).load().await;
+            match loaded {
+                Ok(policies) => {
+                    if policies.needs_checks() {
+                        self.watcher(&tenant)?;
+                    }
+                    visited.insert(tenant);
+                }
+                Err(error) => result = Err(error),
+            }
+        }
+        result
     }
 
     fn store<'a>(&'a self, tenant: &'a Tenant) -> PolicyStore<'a> {
@@ -90,33 +200,30 @@ impl ControlPlane {
     ) -> Result<ServerMessage, Error> {
         self.messages.inc();
         let watcher = self.watcher(tenant)?;
-        let policies = watcher.policies().await?;
+        let mut policies = watcher.policies().await?;
         let mut snapshot = registry::update(&self.engine, tenant, message, None).await?;
         let known = snapshot.agents.pop();
-        let is_in_sequence = known
-            .as_ref()
-            .is_some_and(|known| message.sequence.is_none_or(|next| next == known.sequence.wrapping_add(1)));
-        // A message with a description is taken as the full state. Some clients number a message when they
-        // queue it, so requesting the state after each gap would never end.
-        let needs_full_state = !is_in_sequence && message.identity.is_none();
-        let mut response = ServerMessage { uid: message.uid.clone(), offer: None, needs_full_state };
-        if known.is_none() && needs_full_state {
-            return Ok(response);
+
+        // Another proxy may have offered a revision that is not yet in this proxy's cache.
+        if let Some(agent) = &known
+            && agent.state.is_ahead_of(&policies)
+        {
+            watcher.wait_for_check(|set| !agent.state.is_ahead_of(set)).await;
+            policies = watcher.policies().await?;
         }
-        let previous = known.unwrap_or_default().state;
-        let mut state = previous.clone();
-        state.apply(message, snapshot.now_ms);
-        response.offer = state.assign(&policies, snapshot.now_ms);
-        if state != previous {
-            registry::update(&self.engine, tenant, message, Some(&state)).await?;
-            if state.config_status() == ConfigStatus::Failed {
+
+        let exchange = Exchange::new(known, message, &policies, snapshot.now_ms);
+        if exchange.is_changed {
+            registry::update(&self.engine, tenant, message, Some(&exchange.state)).await?;
+        }
+        if exchange.has_unsaved_evidence(&policies) {
+            if exchange.is_changed {
+                watcher.wait_for_check(|set| !exchange.has_unsaved_evidence(set)).await;
+            } else {
                 watcher.request_check();
             }
-        } else if message.sequence.is_none() {
-            // The open connection has already delivered this offer.
-            response.offer = None;
         }
-        Ok(response)
+        Ok(exchange.response)
     }
 
     /// Returns the rates of the policy that selects a sampler, from the cache.
@@ -128,6 +235,96 @@ impl ControlPlane {
         let policies = self.watcher(tenant)?.policies().await?;
         let selected = policies.resolve(sampler, |spec| spec.sampling.is_some());
         Ok(selected.and_then(|(_, revision)| revision.spec.sampling.clone()))
+    }
+
+    /// Returns the reasons why counts of the spans in `range` can be wrong: a stored revision of a policy drops traces,
+    /// spans lack their sampling rate, or span metrics had an outage or a cold write. The caller must hold no query
+    /// permit.
+    #[tricord_runtime::boxed_future]
+    pub async fn sampling_warning(
+        &self,
+        tenants: &TenantSet,
+        source: CountSource,
+        range: Period,
+    ) -> Option<String> {
+        // The metric has the arrival time of a span, which can be any time after the span's own.
+        let root_sampled = SamplingCause::from_metric(ROOT_SAMPLED_METRIC, range.start_ms, i64::MAX);
+        let mut causes =
+            vec![(SamplingCause::Policy, SAMPLING_WARNING), (root_sampled, ROOT_SAMPLED_WARNING)];
+        if source == CountSource::SpanMetrics {
+            for (name, warning) in
+                [(OUTAGE_METRIC, OUTAGE_WARNING), (COLD_WRITES_METRIC, COLD_WRITES_WARNING)]
+            {
+                causes.push((SamplingCause::from_metric(name, range.start_ms, range.end_ms), warning));
+            }
+        }
+
+        let mut warnings = Vec::new();
+        for (cause, warning) in causes {
+            for tenant in tenants.all() {
+                if self.has_sampling_cause(tenant, cause).await {
+                    warnings.push(warning);
+                    break;
+                }
+            }
+        }
+        (!warnings.is_empty()).then(|| warnings.join("; "))
+    }
+
+    /// Returns [`Self::sampling_warning`] for a SQL query, if `text` names spans or their metrics.
+    pub async fn sql_sampling_warning(&self, tenants: &TenantSet, text: &str) -> Option<String> {
+        let source = if names_span_metrics(text) {
+            CountSource::SpanMetrics
+        } else if text.to_ascii_lowercase().contains("spans") {
+            CountSource::Spans
+        } else {
+            return None;
+        };
+
+        // The time range is unknown until the query is planned.
+        self.sampling_warning(tenants, source, Period { start_ms: 0, end_ms: i64::MAX }).await
+    }
+
+    /// Returns whether a cause applies to a tenant, or the last known result if that cannot be loaded.
+    async fn has_sampling_cause(&self, tenant: &Tenant, cause: SamplingCause) -> bool {
+        // A query starts no watcher, which would poll for minutes.
+        let watcher = self.watchers.lock().get(tenant).filter(|_| cause == SamplingCause::Policy).cloned();
+        let key = (tenant.clone(), cause);
+        let cached = self.sampling_cache.lock().get(&key).copied();
+        if let Some((applies, expiry)) = cached
+            && watcher.is_none()
+            && Instant::now() < expiry
+        {
+            return applies;
+        }
+
+        let load = async {
+            match (cause, watcher) {
+                (SamplingCause::Metric { name, start_ms, end_ms }, _) => {
+                    self.has_metric(tenant, name, Period { start_ms, end_ms }).await
+                }
+                (_, Some(watcher)) => watcher.policies().await.map(|policies| policies.drops_traces()),
+                (_, None) => self.store(tenant).load().await.map(|policies| policies.drops_traces()),
+            }
+        };
+        let (applies, ttl) = match timeout(SAMPLING_WARNING_TIMEOUT, load).await {
+            Ok(Ok(applies)) => (applies, SAMPLING_CACHE_TTL),
+            _ => (cached.is_some_and(|(applies, _)| applies), SAMPLING_RETRY_BACKOFF),
+        };
+
+        let mut cache = self.sampling_cache.lock();
+        if cache.len() >= 2 * MAX_WATCHERS {
+            cache.clear();
+        }
+        cache.insert(key, (applies, Instant::now() + ttl));
+        applies
+    }
+
+    async fn has_metric(&self, tenant: &Tenant, name: &str, period: Period) -> Result<bool, Error> {
+        let context = self.engine.context(tenant.clone().into(), now_ms());
+        let session =
+            CorrelationSession::new(&self.engine, context.with_partial_results(true).without_shard_wait());
+        session.has_metric(name, period).await
     }
 
     /// Lists the tenant's agents.

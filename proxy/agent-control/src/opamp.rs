@@ -12,6 +12,7 @@ const MAX_TEXT_BYTES: usize = 256;
 /// A UUID, or the text of a ULID in early versions of the protocol.
 const UID_LENGTHS: [usize; 2] = [16, 26];
 const ACCEPTS_REMOTE_CONFIG: u64 = 2;
+const REPORTS_REMOTE_CONFIG: u64 = 0x1000;
 /// `AcceptsStatus` and `OffersRemoteConfig`.
 const SERVER_CAPABILITIES: u64 = 3;
 const REPORT_FULL_STATE: u64 = 1;
@@ -34,6 +35,7 @@ pub struct AgentMessage {
     pub(crate) identity: Option<AgentIdentity>,
     pub(crate) host: String,
     pub(crate) accepts_config: Option<bool>,
+    pub(crate) omits_status: Option<bool>,
     pub(crate) health: Option<Result<(), String>>,
     pub(crate) config: Option<ConfigReport>,
     pub(crate) is_disconnecting: bool,
@@ -105,7 +107,11 @@ impl AgentMessage {
                     message.identity = Some(decode_identity(description));
                     message.host = find_attribute(description, &["host.name"]);
                 }
-                4 => message.accepts_config = Some(value.try_varint(number)? & ACCEPTS_REMOTE_CONFIG != 0),
+                4 => {
+                    let capabilities = value.try_varint(number)?;
+                    message.accepts_config = Some(capabilities & ACCEPTS_REMOTE_CONFIG != 0);
+                    message.omits_status = Some(capabilities & REPORTS_REMOTE_CONFIG == 0);
+                }
                 5 => {
                     let health = value.try_bytes(number)?;
                     message.health = Some(match protobuf::number(health, 1) {

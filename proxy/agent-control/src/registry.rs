@@ -19,6 +19,8 @@ use crate::opamp::AgentMessage;
 const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 /// Longer lists are decoded in the blocking pool.
 const MAX_INLINE_AGENTS: usize = 100;
+/// Estimated memory of a decoded agent, excluding its strings. Most of it is one node of the map of observations.
+const AGENT_OVERHEAD_BYTES: usize = size_of::<AgentRecord>() + 1300;
 
 /// The result of a call to the data node.
 pub(crate) struct AgentSnapshot {
@@ -67,7 +69,7 @@ async fn call(
         call.response.into_inner().ok_or_else(|| WireError::internal("the agent request has no response"))?;
     let (is_heavy, mut memory) = (agents.len() > MAX_INLINE_AGENTS, QueryResources::default());
     if is_heavy {
-        let bytes: usize = agents.iter().map(|entry| size_of::<AgentRecord>() + 2 * entry.state.len()).sum();
+        let bytes: usize = agents.iter().map(|entry| AGENT_OVERHEAD_BYTES + 2 * entry.state.len()).sum();
         memory.resize(bytes as u64, engine.memory())?;
     }
     let decode = move || -> Vec<AgentRecord> {
@@ -81,7 +83,8 @@ async fn call(
 fn decode_entry(entry: pb::AgentEntry, now_ms: i64) -> Option<AgentRecord> {
     let pb::AgentEntry { uid, sequence, state, last_seen_ms } = entry;
     let idle_ms = u64::try_from(now_ms - last_seen_ms).unwrap_or(0);
-    Some(AgentRecord { uid, sequence, last_seen_ms, idle_ms, state: serde_json::from_slice(&state).ok()? })
+    let state = serde_json::from_slice(&state).ok()?;
+    Some(AgentRecord { uid: hex::encode(uid), sequence, last_seen_ms, idle_ms, state })
 }
 
 /// Adapts a request to `call_primaries`, which returns only write counts.

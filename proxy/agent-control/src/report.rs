@@ -20,7 +20,7 @@ fn describe_agent(agent: AgentRecord) -> AgentReport {
     };
     let AgentRecord { uid, last_seen_ms, state, .. } = agent;
     AgentReport {
-        uid: hex::encode(uid),
+        uid,
         config_status: state.config_status(),
         identity: state.identity,
         host: state.host,
@@ -34,7 +34,8 @@ fn describe_agent(agent: AgentRecord) -> AgentReport {
 
 pub(crate) fn filter_agents(agents: Vec<AgentRecord>, filter: &AgentListParams) -> AgentList {
     let matches = |wanted: &str, value: &str| wanted.is_empty() || wanted == value;
-    let mut agents: Vec<AgentReport> = agents.into_iter().map(describe_agent).collect();
+    let described = agents.into_iter().filter(|agent| agent.state.is_described());
+    let mut agents: Vec<AgentReport> = described.map(describe_agent).collect();
     agents.retain(|agent| {
         matches(&filter.service, &agent.identity.service)
             && matches(&filter.environment, &agent.identity.environment)

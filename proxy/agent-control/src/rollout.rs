@@ -1,80 +1,117 @@
-//! Decides whether a rollout must halt.
-//!
-//! Many agents stop without a disconnect message: they may report bad health once, and then fall silent. Neither
-//! shows that the revision is at fault, so bad health must last or recur, and silence must affect most agents.
+//! Decides which revisions must halt, and which evidence must be stored.
 
-use std::time::Duration;
+use std::collections::{BTreeMap, HashMap};
 
-use tricord_api::types::agents::ConfigStatus;
+use tricord_model::Epoch;
 
 use crate::agent::AgentRecord;
-use crate::policy::PolicyRevision;
+use crate::checkpoint::Checkpoint;
+use crate::observation::{Observation, PolicyEvidence, RevisionEvidence};
+use crate::policy::{AgentPolicy, PolicyRevision, PolicySet};
+use crate::silence::SilenceTracker;
 
-/// Bad health is a failure if the agent still sends messages after this time, which exceeds a normal shutdown.
-const MIN_UNHEALTHY_MS: i64 = 15_000;
-/// Bad health is also a failure if it begins this often. A restart to apply the revision and a shutdown explain two.
-const MIN_UNHEALTHY_COUNT: u32 = 3;
+/// The decision to withdraw a revision.
+pub(crate) struct HaltDecision<'a> {
+    pub(crate) policy: &'a AgentPolicy,
+    pub(crate) revision: &'a PolicyRevision,
+    pub(crate) reason: String,
+}
 
-/// Returns the reason to halt a revision, if too many agents fail with it.
-///
-/// `uptime` is how long the caller has been able to read the agents without interruption. Silence counts only
-/// within that time, because agents cannot report during an outage of Tricord.
-pub(crate) fn halt_reason(
+/// The writes that follow from one list of a tenant's agents.
+#[derive(Default)]
+pub(crate) struct RolloutReview<'a> {
+    pub(crate) halts: Vec<HaltDecision<'a>>,
+    /// The evidence that has changed, by the name of the policy.
+    pub(crate) evidence: BTreeMap<&'a str, PolicyEvidence>,
+}
+
+impl<'a> RolloutReview<'a> {
+    /// Reviews the agents that a data node listed in `epoch`, at `now_ms` on its clock.
+    pub(crate) fn new(
+        policies: &'a PolicySet,
+        agents: &[AgentRecord],
+        silence: &mut SilenceTracker,
+        epoch: Epoch,
+        now_ms: i64,
+    ) -> Self {
+        silence.update(policies, agents, epoch, now_ms);
+        let mut by_revision: HashMap<&str, Vec<(&AgentRecord, &Observation)>> = HashMap::new();
+        for agent in agents {
+            for (hash, observation) in &agent.state.observations {
+                by_revision.entry(hash.as_str()).or_default().push((agent, observation));
+            }
+        }
+
+        let mut review = Self::default();
+        for policy in &policies.policies {
+            let mut policy_evidence = PolicyEvidence::new();
+            let mut is_changed = false;
+
+            for revision in policy.revisions().filter(|revision| policies.needs_evidence(revision)) {
+                let observed = by_revision.remove(revision.hash.as_str()).unwrap_or_default();
+                let mut evidence = policies.evidence(policy, revision).clone();
+                for (agent, observation) in &observed {
+                    is_changed |= evidence.record(&agent.uid, observation, now_ms);
+                }
+
+                // The agents that remain with an earlier revision are mostly those that have been stopped.
+                let is_watched = revision.hash == policy.current.hash && policies.is_watched(policy);
+                let available_ms = policies.available_ms(policy, revision);
+                let silent = if is_watched {
+                    silence.silent_agents(revision, &evidence, available_ms, agents)
+                } else {
+                    Vec::new()
+                };
+                if let Some(reason) = halt_reason(revision, &evidence, &observed, &silent) {
+                    review.halts.push(HaltDecision { policy, revision, reason });
+                }
+
+                let checkpoint =
+                    Checkpoint { policy, revision, first_list_ms: silence.first_list_ms, now_ms };
+                if checkpoint.complete(policies, &mut evidence) {
+                    is_changed = true;
+                } else if is_watched {
+                    is_changed |= checkpoint.record(&observed, &mut evidence);
+                } else {
+                    evidence.roster.clear();
+                }
+                policy_evidence.insert(revision.hash.clone(), evidence);
+            }
+
+            if is_changed {
+                review.evidence.insert(policy.name.as_str(), policy_evidence);
+            }
+        }
+        review
+    }
+}
+
+/// Returns the reason to halt a revision, if too many agents have failed. `silent` has instance UIDs.
+fn halt_reason(
     revision: &PolicyRevision,
-    agents: &[AgentRecord],
-    uptime: Duration,
+    evidence: &RevisionEvidence,
+    observed: &[(&AgentRecord, &Observation)],
+    silent: &[&str],
 ) -> Option<String> {
-    let targeted: Vec<&AgentRecord> =
-        agents.iter().filter(|agent| agent.state.assignment.hash == revision.hash).collect();
-    let timeout = revision.spec.rollout.silence_timeout;
-    let is_silent = |agent: &AgentRecord| {
-        uptime > Duration::from(timeout)
-            && agent.is_silent(timeout)
-            && observation_end_ms(revision, agent).is_some_and(|end_ms| agent.last_seen_ms <= end_ms)
-    };
+    let rollout = &revision.spec.rollout;
+    let silence = format!("has been silent for {}", rollout.silence_timeout);
+    let mut failures: BTreeMap<&str, &str> = silent.iter().map(|uid| (*uid, silence.as_str())).collect();
 
-    let silent_count = targeted.iter().filter(|agent| is_silent(agent)).count();
-    let connected: Vec<_> = targeted.iter().filter(|agent| !agent.state.is_disconnected).collect();
-    let counts_silence = match connected.as_slice() {
-        [only] => only.state.config_status() != ConfigStatus::Applied,
-        _ => 2 * silent_count > connected.len(),
-    };
-
-    let mut failures = targeted.iter().filter_map(|agent| {
-        let instance = &agent.state.identity.instance;
-        describe_reported_failure(revision, agent).or_else(|| {
-            (counts_silence && is_silent(agent))
-                .then(|| format!("agent {instance} has been silent for {timeout}"))
-        })
-    });
-    let first = failures.next()?;
-    let count = 1 + failures.count();
-    (count > revision.spec.rollout.max_failures).then(|| match count {
-        1 => first,
-        _ => format!("{count} agents failed; {first}"),
-    })
-}
-
-/// Returns the end of an agent's observation period, or `None` if the agent already had the revision.
-fn observation_end_ms(revision: &PolicyRevision, agent: &AgentRecord) -> Option<i64> {
-    let period_ms = revision.spec.rollout.observation_period.as_millis();
-    Some(agent.state.assignment.offered_ms?.saturating_add_unsigned(period_ms))
-}
-
-/// Describes an agent's rejection of the revision, or its bad health after applying it.
-fn describe_reported_failure(revision: &PolicyRevision, agent: &AgentRecord) -> Option<String> {
-    let state = &agent.state;
-    let (instance, error) = (&state.identity.instance, &state.error);
-    if state.has_rejected(&revision.hash) {
-        return Some(format!("agent {instance} rejected the configuration: {error}"));
+    let listed = observed.iter().map(|(agent, observation)| (&agent.uid, *observation));
+    for (uid, observation) in listed.chain(&evidence.agents) {
+        if let Some(failure) = &observation.failure {
+            failures.insert(uid.as_str(), failure.as_str());
+        }
+    }
+    if failures.len() <= rollout.max_failures {
+        return None;
     }
 
-    let since_ms = state.unhealthy_since_ms?;
-    let is_observed =
-        since_ms > state.assignment.offered_ms? && since_ms <= observation_end_ms(revision, agent)?;
-    let is_persistent = agent.last_seen_ms - since_ms >= MIN_UNHEALTHY_MS
-        || state.assignment.unhealthy_count >= MIN_UNHEALTHY_COUNT;
-    let is_running = state.config_status() == ConfigStatus::Applied && !state.is_disconnected;
-    (is_observed && is_persistent && is_running)
-        .then(|| format!("agent {instance} became unhealthy: {error}"))
+    let (&uid, failure) = failures.first_key_value()?;
+    let agent = observed.iter().find(|(agent, _)| agent.uid == uid && agent.state.is_described());
+    let instance = agent.map_or(uid, |(agent, _)| agent.state.identity.instance.as_str());
+    Some(match failures.len() {
+        1 => format!("agent {instance} {failure}"),
+        count => format!("{count} agents failed; agent {instance} {failure}"),
+    })
 }

@@ -1,27 +1,25 @@
-//! Stores policies and halts as documents, and logs every change.
+//! Reads and writes the documents of policies, and logs every change.
 //!
-//! A policy is the document `policy/NAME`, and a halt is `halt/HASH`. They have the same kind, so one read
-//! returns a consistent snapshot.
+//! All documents have the same kind, so one read returns a consistent snapshot.
 
-use std::cmp::Reverse;
 use std::time::Duration;
 
-use serde::Serialize;
 use tokio::time::Instant;
-use tricord_api::types::agents::{PolicySpec, RolloutHalt};
+use tricord_api::types::agents::PolicySpec;
 use tricord_correlation::changes::{NewChange, record_change};
 use tricord_correlation::{CorrelationSession, ServiceId};
 use tricord_model::Tenant;
 use tricord_proxy_engine::edit_lock::{self, Precondition};
+use tricord_proxy_engine::resources::QueryResources;
 use tricord_proxy_engine::{Engine, Error, QueryContext, documents};
 use tricord_runtime::now_ms;
 
-use crate::policy::{AgentPolicy, PolicySet};
+use crate::encoding::{EncodedDocument, POLICY_PREFIX, decode_documents, unused_documents};
+use crate::policy::{PolicyRevision, PolicySet};
+use crate::rollout::HaltDecision;
 use crate::spec::validate_policy;
 
 const DOCUMENT_KIND: &str = "agent-policies";
-const POLICY_PREFIX: &str = "policy/";
-const HALT_PREFIX: &str = "halt/";
 const LOAD_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// An administrator's change to a policy.
@@ -59,23 +57,15 @@ impl PolicyStore<'_> {
         self.engine.scatter().cluster().map_with_shards(Instant::now() + LOAD_TIMEOUT).await?;
         let context = self.context().with_timeout(LOAD_TIMEOUT);
         let documents = documents::list(self.engine, &context, DOCUMENT_KIND).await?;
-        let mut set = PolicySet { loaded_ms: context.now_ms(), ..PolicySet::default() };
-        set.memory.resize(
+        let mut memory = QueryResources::default();
+        memory.resize(
             documents.iter().map(|document| document.body.len() as u64).sum(),
             self.engine.memory(),
         )?;
-        for document in documents {
-            let corrupt = |error: serde_json::Error| {
-                Error::Internal(format!("corrupt document {:?}: {error}", document.name))
-            };
-            if let Some(hash) = document.name.strip_prefix(HALT_PREFIX) {
-                set.halts.insert(hash.to_owned(), serde_json::from_slice(&document.body).map_err(corrupt)?);
-            } else if document.name.starts_with(POLICY_PREFIX) {
-                set.policies.push(serde_json::from_slice(&document.body).map_err(corrupt)?);
-            }
-        }
-        // The sort is stable, and documents are sorted by name.
-        set.policies.sort_by_key(|policy| Reverse(policy.current.spec.priority));
+
+        let encoded = documents.iter().map(|document| (document.name.as_str(), &document.body[..]));
+        let mut set = decode_documents(encoded, context.now_ms())?;
+        set.memory = memory;
         Ok(set)
     }
 
@@ -95,19 +85,19 @@ impl PolicyStore<'_> {
         };
         edit_lock::run(self.engine, &self.context(), DOCUMENT_KIND, precondition, Box::pin(edit)).await?;
 
-        if let Some((policy, action)) = outcome {
-            self.log_change(&policy, &action).await;
+        if let Some((revision, action)) = outcome {
+            self.log_change(name, &revision, &action).await;
         }
         Ok(())
     }
 
-    /// Writes a change. Returns the policy and the action to log, or `None` if nothing has changed.
+    /// Writes a change. Returns the revision and the action to log, or `None` if nothing has changed.
     async fn write_change(
         &self,
         set: &PolicySet,
         name: &str,
         change: PolicyChange,
-    ) -> Result<Option<(AgentPolicy, String)>, Error> {
+    ) -> Result<Option<(PolicyRevision, String)>, Error> {
         let revised = match change {
             PolicyChange::Set { spec, is_retry } => set.revise(name, *spec, is_retry)?,
             PolicyChange::SetPercent(percent) => {
@@ -118,31 +108,32 @@ impl PolicyStore<'_> {
             }
             PolicyChange::Rollback if set.is_halted(&set.find(name)?.current) => None,
             PolicyChange::Rollback => {
-                let policy = set.find(name)?;
-                self.put_halt(policy, "rolled back by an administrator".to_owned()).await?;
-                return Ok(Some((policy.clone(), "rolled back".to_owned())));
+                let revision = &set.find(name)?.current;
+                self.put_halt(revision, "rolled back by an administrator".to_owned()).await?;
+                return Ok(Some((revision.clone(), "rolled back".to_owned())));
             }
             PolicyChange::Delete => {
                 let policy = set.find(name)?;
                 self.remove(format!("{POLICY_PREFIX}{name}")).await?;
-                return Ok(Some((policy.clone(), "deleted".to_owned())));
+                return Ok(Some((policy.current.clone(), "deleted".to_owned())));
             }
         };
         let Some(policy) = revised else { return Ok(None) };
 
-        self.put(format!("{POLICY_PREFIX}{name}"), &policy).await?;
-        self.remove_unused_halts(set).await;
+        self.put(EncodedDocument::from_policy(&policy)?).await?;
+        self.remove_unused(set).await;
 
         let action = format!("rolled out to {}%", policy.current.spec.rollout.percent);
-        Ok(Some((policy, action)))
+        Ok(Some((policy.current, action)))
     }
 
-    /// Withdraws the current revision of `policy`, unless it is already halted. A newer revision is not affected.
-    pub(crate) async fn halt(&self, policy: &AgentPolicy, reason: String) -> Result<(), Error> {
+    /// Withdraws a revision, unless it is already halted. Other revisions are not affected.
+    pub(crate) async fn halt(&self, decision: HaltDecision<'_>) -> Result<(), Error> {
+        let HaltDecision { policy, revision, reason } = decision;
         let mut was_halted = false;
         let edit = async {
-            was_halted = self.load().await?.is_halted(&policy.current);
-            if was_halted { Ok(()) } else { self.put_halt(policy, reason).await }
+            was_halted = self.load().await?.is_halted(revision);
+            if was_halted { Ok(()) } else { self.put_halt(revision, reason).await }
         };
         edit_lock::run(
             self.engine,
@@ -154,41 +145,38 @@ impl PolicyStore<'_> {
         .await?;
 
         if !was_halted {
-            self.log_change(policy, "rolled back").await;
+            self.log_change(&policy.name, revision, "rolled back").await;
         }
         Ok(())
     }
 
-    async fn put_halt(&self, policy: &AgentPolicy, reason: String) -> Result<(), Error> {
-        let halt = RolloutHalt { time_ms: now_ms(), reason };
-        self.put(format!("{HALT_PREFIX}{}", policy.current.hash), &halt).await
+    async fn put_halt(&self, revision: &PolicyRevision, reason: String) -> Result<(), Error> {
+        self.put(EncodedDocument::from_halt(revision, now_ms(), reason)?).await
     }
 
-    async fn put(&self, name: String, value: &(impl Serialize + Sync)) -> Result<(), Error> {
-        let body = serde_json::to_vec(value).map_err(|error| Error::Internal(error.to_string()))?;
-        documents::put(self.engine, &self.context(), DOCUMENT_KIND, &name, body.into()).await
+    pub(crate) async fn put(&self, document: EncodedDocument) -> Result<(), Error> {
+        documents::put(self.engine, &self.context(), DOCUMENT_KIND, &document.name, document.body.into())
+            .await
     }
 
     async fn remove(&self, name: String) -> Result<bool, Error> {
         documents::remove(self.engine, &self.context(), DOCUMENT_KIND, &name).await
     }
 
-    /// Deletes the halts of revisions that no longer exist. The next change repeats a failed attempt.
-    async fn remove_unused_halts(&self, set: &PolicySet) {
-        for hash in set.halts.keys() {
-            let is_used =
-                set.policies.iter().any(|policy| policy.revisions().any(|revision| revision.hash == *hash));
-            if !is_used && let Err(error) = self.remove(format!("{HALT_PREFIX}{hash}")).await {
-                tracing::warn!(%error, "cannot delete the halt record of an old agent policy revision");
+    /// Deletes the halts and evidence that nothing refers to. The next change repeats a failed attempt.
+    async fn remove_unused(&self, set: &PolicySet) {
+        for name in unused_documents(set) {
+            if let Err(error) = self.remove(name).await {
+                tracing::warn!(%error, "cannot delete a record of an old agent policy revision");
                 return;
             }
         }
     }
 
     /// Logs a change. If the policy selects one service, also records it as a change of that service.
-    async fn log_change(&self, policy: &AgentPolicy, action: &str) {
-        let (name, revision, selector) =
-            (policy.name.as_str(), policy.current.number, &policy.current.spec.selector);
+    async fn log_change(&self, name: &str, revision: &PolicyRevision, action: &str) {
+        let selector = &revision.spec.selector;
+        let revision = revision.number;
         tracing::info!(
             tenant = self.tenant.as_str(),
             policy = name,

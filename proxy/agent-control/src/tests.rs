@@ -1,28 +1,33 @@
 //! Tests of selection, revisions and rollouts, without storage.
 
-use std::time::Duration;
+mod failures;
+mod model;
+mod server;
 
 use serde_json::json;
-use tricord_api::types::agents::{AgentIdentity, ConfigStatus, PolicySpec, RolloutHalt, RolloutState};
-use tricord_model::protobuf::put;
-use tricord_model::time_units::MINUTE_MS;
+use tricord_api::types::agents::{AgentIdentity, ConfigStatus, PolicySpec, RolloutHalt};
+use tricord_proxy_engine::edit_lock::ETag;
 
-use crate::agent::{AgentRecord, AgentState};
+use crate::agent::AgentState;
+use crate::observation::Observation;
 use crate::opamp::{AgentMessage, ConfigReport};
 use crate::policy::PolicySet;
-use crate::rollout::halt_reason;
 use crate::spec::{is_selected, parse_policy};
 
 fn spec(body: &str, percent: u64) -> PolicySpec {
     serde_json::from_value(json!({"config": {"body": body}, "rollout": {"percent": percent}})).unwrap()
 }
 
-/// Returns the snapshot after a series of updates to one policy.
+/// Returns the snapshot after a series of updates to one policy, each of which an agent has run.
 fn policies(updates: &[(&str, u64)]) -> PolicySet {
     let mut set = PolicySet::default();
     for (body, percent) in updates {
         set.loaded_ms += 1;
         set.policies = vec![set.revise("p", spec(body, *percent), false).unwrap().unwrap()];
+
+        let hash = set.policies[0].current.hash.clone();
+        let evidence = set.evidence.entry("p".to_owned()).or_default().entry(hash).or_default();
+        evidence.record("witness", &Observation { has_run: true, ..Default::default() }, set.loaded_ms);
     }
     set
 }
@@ -32,10 +37,18 @@ fn halt(set: &mut PolicySet, number: u64) {
     set.halts.insert(revision.hash.clone(), RolloutHalt { time_ms: 0, reason: String::new() });
 }
 
-fn new_agent(instance: u32) -> AgentState {
+fn keepalive(instance: u32) -> AgentMessage {
+    AgentMessage { uid: vec![instance as u8; 16].into(), ..Default::default() }
+}
+
+fn description(instance: u32) -> AgentMessage {
     let identity = Some(AgentIdentity { instance: instance.to_string(), ..Default::default() });
+    AgentMessage { identity, sequence: Some(2), accepts_config: Some(true), ..keepalive(instance) }
+}
+
+fn new_agent(instance: u32) -> AgentState {
     let mut state = AgentState::default();
-    state.apply(&AgentMessage { identity, accepts_config: Some(true), ..Default::default() }, 0);
+    state.apply(&description(instance), 0);
     state
 }
 
@@ -45,7 +58,7 @@ fn report(state: &mut AgentState, hash: &str, status: ConfigStatus) {
 }
 
 fn offered_body(set: &PolicySet, instance: u32) -> String {
-    new_agent(instance).assign(set, 0).unwrap().file.body
+    new_agent(instance).assign(set).unwrap().file.body
 }
 
 #[test]
@@ -99,33 +112,36 @@ fn rollback_skips_partial_and_halted_revisions() {
 }
 
 #[test]
-fn rollout_completes_after_the_observation_period() {
-    let mut set = policies(&[("a", 100)]);
-    assert_eq!(set.active_rollouts().len(), 1);
-    set.loaded_ms += 10 * MINUTE_MS;
-    assert_eq!(set.state(&set.policies[0]), RolloutState::Complete);
-    assert!(set.revise("p", spec("a", 100), false).unwrap().is_none());
+fn etag_does_not_depend_on_fields_that_older_releases_drop() {
+    let set = policies(&[("a", 100), ("b", 100)]);
+    let stored = serde_json::to_string(&set.policies[0]).unwrap();
+    let stripped = stored.replace(r#","standing":"provisional""#, "");
+    assert_ne!(stripped, stored);
+    assert_eq!(
+        set.etag(&set.policies[0]).to_string(),
+        ETag::from_content(format!("[{stripped},false]").as_bytes()).to_string()
+    );
 }
 
 #[test]
 fn agent_that_reverts_is_not_offered_the_failed_revision_again() {
     let (set, mut agent) = (policies(&[("old", 100), ("new", 100)]), new_agent(0));
-    let offer = agent.assign(&set, 0).unwrap();
+    let offer = agent.assign(&set).unwrap();
     report(&mut agent, &offer.hash, ConfigStatus::Failed);
     report(&mut agent, &set.policies[0].fallbacks[0].hash, ConfigStatus::Applied);
-    assert!(agent.assign(&set, 0).is_none());
+    assert!(agent.assign(&set).is_none());
     assert_eq!(agent.config_status(), ConfigStatus::Failed);
 }
 
 #[test]
 fn agent_that_restarts_without_its_configuration_gets_it_again() {
     let (set, mut agent) = (policies(&[("a", 100)]), new_agent(0));
-    let offer = agent.assign(&set, 0).unwrap();
+    let offer = agent.assign(&set).unwrap();
     report(&mut agent, &offer.hash, ConfigStatus::Applied);
     for (sequence, is_offered) in [(7, false), (0, true)] {
         let identity = Some(agent.identity.clone());
         agent.apply(&AgentMessage { identity, sequence: Some(sequence), ..Default::default() }, 0);
-        assert_eq!(agent.assign(&set, 0).is_some(), is_offered);
+        assert_eq!(agent.assign(&set).is_some(), is_offered);
     }
 }
 
@@ -133,10 +149,10 @@ fn agent_that_restarts_without_its_configuration_gets_it_again() {
 fn rollback_reaches_an_agent_that_rejected_the_previous_revision() {
     let (mut set, mut agent) = (policies(&[("old", 100), ("new", 100)]), new_agent(0));
     report(&mut agent, &set.policies[0].fallbacks[0].hash, ConfigStatus::Failed);
-    let offer = agent.assign(&set, 0).unwrap();
+    let offer = agent.assign(&set).unwrap();
     report(&mut agent, &offer.hash, ConfigStatus::Applied);
     halt(&mut set, 2);
-    assert_eq!(agent.assign(&set, 0).unwrap().file.body, "old");
+    assert_eq!(agent.assign(&set).unwrap().file.body, "old");
 }
 
 #[test]
@@ -147,106 +163,14 @@ fn agent_keeps_its_configuration_if_no_revision_is_left() {
 
     for withdrawn in [halted, deleted] {
         let mut agent = new_agent(0);
-        let offer = agent.assign(&policies(&[("a", 100)]), 0).unwrap();
+        let offer = agent.assign(&policies(&[("a", 100)])).unwrap();
         report(&mut agent, &offer.hash, ConfigStatus::Applied);
 
         // A stale cache does not undo the assignment.
-        assert!(agent.assign(&PolicySet::default(), 0).is_none());
+        assert!(agent.assign(&PolicySet::default()).is_none());
         assert_eq!(agent.config_status(), ConfigStatus::Applied);
 
-        assert!(agent.assign(&withdrawn, 0).is_none());
+        assert!(agent.assign(&withdrawn).is_none());
         assert_eq!(agent.config_status(), ConfigStatus::None);
     }
-}
-
-/// Reports an error at `time_ms`, or good health if `error` is empty.
-fn report_health(agent: &mut AgentRecord, time_ms: i64, error: &str) {
-    let mut health = Vec::new();
-    put::varint(1, u64::from(error.is_empty()), &mut health);
-    put::bytes(3, error.as_bytes(), &mut health);
-
-    let mut message = Vec::new();
-    put::bytes(1, &[7; 16], &mut message);
-    put::bytes(5, &health, &mut message);
-
-    agent.state.apply(&AgentMessage::decode(&message).unwrap(), time_ms);
-    agent.last_seen_ms = time_ms;
-}
-
-/// Reports bad health for a minute.
-fn stay_unhealthy(agent: &mut AgentRecord, since_ms: i64) {
-    report_health(agent, since_ms, "no memory");
-    report_health(agent, since_ms + MINUTE_MS, "no memory");
-}
-
-fn fall_silent(agent: &mut AgentRecord) {
-    agent.idle_ms = 180_000;
-}
-
-/// A first revision that all of its agents have applied.
-#[derive(Clone, Copy)]
-struct Fleet {
-    size: u32,
-    max_failures: usize,
-    uptime_s: u64,
-}
-
-impl Fleet {
-    const THREE: Self = Self { size: 3, max_failures: 0, uptime_s: 600 };
-
-    /// Returns whether the rollout halts after `change` has affected `count` agents.
-    fn halts(self, count: usize, change: fn(&mut AgentRecord)) -> bool {
-        let set = policies(&[("a", 100)]);
-        let mut revision = set.policies[0].current.clone();
-        revision.spec.rollout.max_failures = self.max_failures;
-
-        let mut agents = Vec::new();
-        for instance in 0..self.size {
-            let mut state = new_agent(instance);
-            state.assign(&set, 0);
-            report(&mut state, &revision.hash, ConfigStatus::Applied);
-            agents.push(AgentRecord { state, ..Default::default() });
-        }
-
-        agents.iter_mut().take(count).for_each(change);
-        halt_reason(&revision, &agents, Duration::from_secs(self.uptime_s)).is_some()
-    }
-}
-
-#[test]
-fn only_failures_that_follow_an_offer_halt_the_rollout() {
-    let fleet = Fleet::THREE;
-    assert!(fleet.halts(1, |agent| stay_unhealthy(agent, MINUTE_MS)));
-    assert!(!Fleet { max_failures: 1, ..fleet }.halts(1, |agent| stay_unhealthy(agent, MINUTE_MS)));
-    assert!(!fleet.halts(1, |agent| stay_unhealthy(agent, 0)));
-    assert!(!fleet.halts(1, |agent| stay_unhealthy(agent, 11 * MINUTE_MS)));
-
-    assert!(fleet.halts(2, fall_silent));
-    assert!(!Fleet { uptime_s: 60, ..fleet }.halts(2, fall_silent));
-    assert!(!fleet.halts(2, |agent| (agent.idle_ms, agent.state.is_disconnected) = (180_000, true)));
-    assert!(!fleet.halts(2, |agent| (agent.idle_ms, agent.last_seen_ms) = (180_000, 11 * MINUTE_MS)));
-}
-
-#[test]
-fn crash_loop_halts_the_rollout() {
-    assert!(Fleet::THREE.halts(1, |agent| {
-        for (second, error) in (1..).zip(["crashed", "", "crashed", "", "crashed"]) {
-            report_health(agent, second * 1000, error);
-        }
-    }));
-}
-
-#[test]
-fn stopping_an_agent_does_not_halt_the_rollout() {
-    for size in 1..=3 {
-        let fleet = Fleet { size, ..Fleet::THREE };
-        assert!(!fleet.halts(1, fall_silent), "{size}");
-        assert!(!fleet.halts(1, |agent| report_health(agent, MINUTE_MS, "stopping")), "{size}");
-    }
-
-    // Supervisors announce their shutdown, so all of them may stop.
-    assert!(!Fleet::THREE.halts(3, |agent| {
-        report_health(agent, MINUTE_MS, "Supervisor is shutdown");
-        fall_silent(agent);
-    }));
 }

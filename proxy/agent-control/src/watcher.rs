@@ -1,4 +1,4 @@
-//! The background work for one tenant: keeps its policies cached, and halts its failing rollouts.
+//! The background work for one tenant: keeps its policies cached, stores evidence, and halts failing revisions.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -7,18 +7,23 @@ use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
-use tricord_model::Epoch;
 use tricord_proxy_engine::Error;
 use tricord_runtime::LogLimiter;
 
+use crate::encoding::EncodedDocument;
 use crate::policy::PolicySet;
 use crate::registry;
-use crate::rollout::halt_reason;
+use crate::rollout::RolloutReview;
+use crate::silence::SilenceTracker;
 use crate::store::PolicyStore;
 
 const REFRESH_INTERVAL: Duration = Duration::from_secs(3);
-/// Limits the rate of checks while many agents report failures.
+/// Limits the rate of checks while many agents report.
 const MIN_REFRESH_INTERVAL: Duration = Duration::from_millis(250);
+/// Timeout of a message's wait for a check. Agents must get their rollback even if evidence cannot be stored.
+const CHECK_TIMEOUT: Duration = Duration::from_secs(3);
+/// A longer pause between two checks is an outage, as when the machine was suspended.
+const MAX_CHECK_GAP: Duration = Duration::from_secs(15);
 /// A watcher without requests stops after this time, unless a rollout is active.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5 * 60);
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
@@ -70,50 +75,89 @@ impl PolicyWatcher {
         self.check_requested.notify_one();
     }
 
+    /// Requests a check, and waits until the cache satisfies `is_ready` or the wait times out.
+    pub(crate) async fn wait_for_check(&self, is_ready: impl Fn(&PolicySet) -> bool + Send + Sync) {
+        let mut receiver = self.cached.subscribe();
+        self.request_check();
+        let ready = receiver.wait_for(|cached| matches!(cached, Some(Ok(set)) if is_ready(set.as_ref())));
+        let _ = timeout(CHECK_TIMEOUT, ready).await;
+    }
+
     /// Refreshes the cache and checks the rollouts until the tenant is idle.
     pub(crate) async fn run(&self, store: &PolicyStore<'_>, halts: &Counter) {
-        let (mut readable_since, log_limiter) = (None, LogLimiter::new(LOG_INTERVAL));
+        let log_limiter = LogLimiter::new(LOG_INTERVAL);
+        let mut silence = SilenceTracker::default();
+        let mut is_requested = false;
+        let mut last_check = Instant::now();
+
         while self.last_used.lock().elapsed() < IDLE_TIMEOUT {
-            if let Err(error) = self.check(store, &mut readable_since, halts).await {
-                readable_since = None;
+            if last_check.elapsed() > MAX_CHECK_GAP {
+                silence = SilenceTracker::default();
+            }
+            let result = self.check(store, &mut silence, is_requested, halts).await;
+            last_check = Instant::now();
+
+            if let Err(error) = result {
+                silence = SilenceTracker::default();
                 if let Some(suppressed) = log_limiter.should_log() {
                     let tenant = store.tenant.as_str();
                     tracing::warn!(%error, suppressed, tenant, "cannot refresh agent policies and rollouts");
                 }
+                sleep(REFRESH_INTERVAL).await;
+                continue;
             }
+
+            let interval = (REFRESH_INTERVAL - MIN_REFRESH_INTERVAL).min(self.time_to_next_end());
             sleep(MIN_REFRESH_INTERVAL).await;
-            let _ = timeout(REFRESH_INTERVAL - MIN_REFRESH_INTERVAL, self.check_requested.notified()).await;
+            let request = self.check_requested.notified();
+            is_requested = timeout(interval, request).await.is_ok();
         }
     }
 
-    /// `readable_since` is the start of the uninterrupted series of reads of the agents in one epoch.
+    /// Returns the time from the last load to the next planned end of a revision's observation period.
+    fn time_to_next_end(&self) -> Duration {
+        let Some(Ok(set)) = self.cached.borrow().clone() else { return Duration::MAX };
+        let next_ms = set.pending_ends_ms().filter(|end_ms| *end_ms > set.loaded_ms).min();
+        next_ms.map_or(Duration::MAX, |end_ms| Duration::from_millis(end_ms.abs_diff(set.loaded_ms)))
+    }
+
     async fn check(
         &self,
         store: &PolicyStore<'_>,
-        readable_since: &mut Option<(Epoch, Instant)>,
+        silence: &mut SilenceTracker,
+        is_requested: bool,
         halts: &Counter,
     ) -> Result<(), Error> {
         let policies = self.reload(store).await?;
-        let rollouts = policies.active_rollouts();
-        if rollouts.is_empty() {
+        if !is_requested && !policies.needs_checks() {
             return Ok(());
         }
         *self.last_used.lock() = Instant::now();
+
         let snapshot = registry::list(store.engine, store.tenant).await?;
-        let since = match *readable_since {
-            Some((epoch, since)) if epoch == snapshot.epoch => since,
-            _ => Instant::now(),
-        };
-        *readable_since = Some((snapshot.epoch, since));
-        let uptime = since.elapsed();
-        for policy in rollouts {
-            let Some(reason) = halt_reason(&policy.current, &snapshot.agents, uptime) else { continue };
-            let tenant = store.tenant.as_str();
-            tracing::warn!(tenant, policy = policy.name, reason, "halting the rollout of an agent policy");
-            store.halt(policy, reason).await?;
-            halts.inc();
-            self.reload(store).await?;
+        let review =
+            RolloutReview::new(&policies, &snapshot.agents, silence, snapshot.epoch, snapshot.now_ms);
+        if review.halts.is_empty() && review.evidence.is_empty() {
+            return Ok(());
         }
-        Ok(())
+
+        for decision in review.halts {
+            tracing::warn!(
+                tenant = store.tenant.as_str(),
+                policy = decision.policy.name.as_str(),
+                reason = decision.reason.as_str(),
+                "halting the rollout of an agent policy"
+            );
+            store.halt(decision).await?;
+            halts.inc();
+        }
+        for (policy_name, evidence) in review.evidence {
+            store.put(EncodedDocument::from_evidence(policy_name, &evidence)?).await?;
+        }
+
+        // Evidence is written without the edit lock, which would stay held after a crash. The next check restores
+        // what this one has overwritten of another proxy's write.
+        self.request_check();
+        self.reload(store).await.map(drop)
     }
 }

@@ -42,6 +42,34 @@ conditions:
     unless_usual: ($metric unless ignoring (device_error) ($metric offset 30m == 0 or $metric offset 2h == 0 or $metric offset 1d == 0))
     summary: the filesystem ${mountpoint} of $name is no longer accessible
     next_step: check ${device}, and look for I/O errors in the kernel log of $name
+  # The metric with this title is critical only if it was recently lower. The same title and labels make both one finding.
+  # Images, read-only mounts and boot partitions are often full by design, and the last 0.5% of a large volume lasts long.
+  - &full_disk
+    <<: *host
+    title: disk utilization
+    names: [node_filesystem_avail_bytes]
+    condition: >-
+      1 - ($metric{fstype=~"ext[234]|xfs|btrfs|f2fs|zfs|nfs4?|cifs|ceph|", mountpoint!~"/boot(/.*)?"} < 2^30)
+      / (node_filesystem_size_bytes - node_filesystem_free_bytes + $metric or node_filesystem_size_bytes) >= 0.995
+      unless node_filesystem_readonly == 1
+    severity: critical
+    kind: saturation
+    unit: ratio
+    summary: the disk utilization of ${mountpoint} on $name is $value
+    next_step: free disk space on $name
+  - <<: *full_disk
+    names: [system_filesystem_usage_bytes]
+    condition: >-
+      1 - sum by ($resource, mountpoint) ($metric{state="free", mode!="ro",
+      type=~"ext[234]|xfs|btrfs|f2fs|zfs|nfs4?|cifs|ceph|NTFS|ReFS|", mountpoint!~"/boot(/.*)?"} < 2^30)
+      / sum by ($resource, mountpoint) ($metric{state=~"used|free"}) >= 0.995
+  - <<: *full_disk
+    names: [system_filesystem_usage_bytes]
+    condition: >-
+      1 - sum by ($resource, system_filesystem_mountpoint) ($metric{system_filesystem_state="free", system_filesystem_mode!="ro",
+      system_filesystem_type=~"ext[234]|xfs|btrfs|f2fs|zfs|nfs4?|cifs|ceph|NTFS|ReFS|", system_filesystem_mountpoint!~"/boot(/.*)?"} < 2^30)
+      / sum by ($resource, system_filesystem_mountpoint) ($metric{system_filesystem_state=~"used|free"}) >= 0.995
+    summary: the disk utilization of ${system_filesystem_mountpoint} on $name is $value
 
   # Processes. The omitted units often fail on healthy hosts.
   - <<: *host
@@ -80,6 +108,29 @@ conditions:
   - <<: *overload
     names: [system_cpu_load_average_5m]
     condition: max by ($resource) ($metric) / max by ($resource) (system_cpu_logical_count) > 3
+  # A busy CPU is a problem only if tasks wait for it, and CPU pressure alone also rises with throttled containers.
+  # The exception is for daily jobs, so it does not apply to a host that never rests.
+  - &no_idle_time
+    <<: *overload
+    names: [node_cpu_seconds_total]
+    condition: >-
+      avg by ($resource) (rate($metric{mode="idle"}[5m])) < 0.05
+      and (max by ($resource) (rate(node_pressure_cpu_waiting_seconds_total[5m])) > 0.5
+      or max by ($resource) (node_load5 or node_load15) / count by ($resource) ($metric{mode="idle", cpu!=""}) > 1.5)
+    unless_usual: >-
+      (avg by ($resource) (rate($metric{mode="idle"}[5m] offset 1d)) < 0.1
+      and avg by ($resource) (rate($metric{mode="idle"}[5m] offset 12h)) > 0.1)
+    for: 1h
+    summary: $name has almost no idle CPU time, and its tasks have to wait
+  # By default, the Collector sums all CPUs and does not count them. The sum of all rates is their number.
+  - <<: *no_idle_time
+    names: [system_cpu_time_seconds_total]
+    condition: >-
+      sum by ($resource) (rate($metric{state=~"idle|", cpu_mode=~"idle|"}[5m])) / sum by ($resource) (rate($metric[5m])) < 0.05
+      and max by ($resource) (system_cpu_load_average_5m or system_cpu_load_average_15m) / sum by ($resource) (rate($metric[5m])) > 1.5
+    unless_usual: >-
+      (max by ($resource) (system_cpu_load_average_5m offset 1d > system_cpu_load_average_5m / 2)
+      and max by ($resource) (system_cpu_load_average_5m offset 12h < system_cpu_load_average_5m / 2))
 
   # Clock. The kernel's error estimate reaches its maximum after about 9 hours without a time source.
   - <<: *host

@@ -44,6 +44,17 @@ conditions:
     entity: host
     summary: $value threads wait for each CPU of $name
     next_step: find the busiest process on $name
+  # See the condition with this title for Linux.
+  - title: disk utilization
+    names: [windows_logical_disk_free_bytes]
+    condition: 1 - ($metric{volume!~"HarddiskVolume.*"} < 2^30) / windows_logical_disk_size_bytes >= 0.995
+    for: 10m
+    severity: critical
+    kind: saturation
+    entity: host
+    unit: ratio
+    summary: the disk utilization of ${volume} on $name is $value
+    next_step: free disk space on $name
 
 metrics:
   - &cpu

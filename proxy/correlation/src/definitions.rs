@@ -71,6 +71,8 @@ pub struct EntityDefinitions {
     pub conditions: Vec<ConditionDefinition>,
     /// The signs that a host or a service is being removed on purpose.
     pub removals: Vec<RemovalDefinition>,
+    /// The name prefixes of the metrics that only the agent of a machine sends.
+    pub host_metrics: Vec<String>,
     /// The metrics that rise when a process reloads its configuration.
     pub(crate) reloads: Vec<String>,
     pub(crate) event_source: EventSource,
@@ -158,6 +160,7 @@ impl EntityDefinitions {
         all.connection_spans.extend(built_in.connection_spans);
         all.failures.extend(built_in.failures);
         all.requests.extend(built_in.requests);
+        all.host_metrics.extend(built_in.host_metrics);
         all.reloads.extend(built_in.reloads);
 
         let overridden: Vec<_> =

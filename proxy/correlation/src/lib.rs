@@ -17,6 +17,7 @@ pub mod compare;
 pub mod correlate;
 pub mod definitions;
 pub mod deletion;
+pub mod downtime;
 pub mod entities;
 pub mod impact;
 mod log_fields;

@@ -1,6 +1,7 @@
 //! Counts the failed calls that never reached a service. A service that is down sends no spans for them.
 //!
-//! This needs the structure of traces, so counts of failures first narrow the search to a few steps.
+//! This needs the structure of traces, so counts of failures first narrow the search to a few steps. Without a traced
+//! caller, the calls are estimated from the [downtime](crate::downtime).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,7 +12,8 @@ use tricord_model::text::quote;
 use tricord_proxy_engine::Error;
 
 use crate::definitions::EntityDefinitions;
-use crate::period::{MINUTE_MS, Period};
+use crate::downtime::{MAX_QUERY_MS, STEP_MS, estimate_lost_requests, read_down_shares, select_targets};
+use crate::period::Period;
 use crate::reader::{CallTarget, EntityDirectory, Operation, OperationOptions, SystemReader, Timeline};
 use crate::resource::{ServiceId, ServiceSelectors};
 use crate::session::CorrelationSession;
@@ -24,9 +26,6 @@ const MAX_CALL_SITES: usize = 50;
 /// A call with a 4xx status has reached a server, even if the trace lacks its span.
 const NOT_REJECTED: &str = "(span.http.response.status_code = nil || span.http.response.status_code >= 500) \
                             && (span.http.status_code = nil || span.http.status_code >= 500)";
-const STEP_MS: i64 = 5 * MINUTE_MS;
-/// The members of a federation limit the steps of a query.
-const MAX_QUERY_MS: i64 = 10_000 * STEP_MS;
 /// The traces of at most this many steps are read.
 const MAX_SCANNED_STEPS: usize = 8;
 /// A step without requests is unusual if the median step has this many.
@@ -39,8 +38,8 @@ pub struct MissedRequests {
     pub calls: BTreeMap<i64, f64>,
     /// The number of steps whose calls are estimated.
     pub estimated_steps: usize,
-    /// The steps in which a busy service had neither requests nor failed calls.
-    pub silent_steps: Vec<Period>,
+    /// The number of steps in which a busy service had no requests, and nothing shows whether it was down or idle.
+    pub silent_steps: usize,
 }
 
 /// Cache of the samples in which several services find their callers, by time.
@@ -131,8 +130,10 @@ impl MissedRequestSearch<'_> {
         } else {
             count_in_steps(session, &failed, period).await?
         };
+        let down_shares = read_down_shares(session, &select_targets(service), period).await?;
+        let is_unknown = |step: usize| down_shares.get(step).is_none_or(|share| share.is_nan());
         let silent_steps =
-            find_silence(&requests).filter(|step| calls[*step] == 0.0).map(|step| steps[step]).collect();
+            find_silence(&requests).filter(|step| calls[*step] == 0.0 && is_unknown(*step)).count();
 
         // In a step without requests, no call has arrived. In the others, the service's failures explain some calls.
         let mut unclear =
@@ -158,6 +159,13 @@ impl MissedRequestSearch<'_> {
             }
             estimated_steps =
                 others.iter().filter(|step| has_unknown_callers || calls[**step] != 0.0).count();
+        }
+
+        for (count, lost) in calls.iter_mut().zip(estimate_lost_requests(&requests, &down_shares)) {
+            if *count <= 0.0 && lost > 0.0 {
+                *count = lost;
+                estimated_steps += 1;
+            }
         }
 
         let calls =

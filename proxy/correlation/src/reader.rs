@@ -84,6 +84,8 @@ pub struct OperationSet {
     pub(crate) counted_requests: Vec<Operation>,
     /// Whether the counts of the last segment are extrapolated from a sample of the stored traces.
     pub(crate) is_sampled: bool,
+    /// Whether sampling rules may have dropped some of the traces.
+    pub(crate) has_sampled_storage: bool,
 }
 
 impl OperationSet {

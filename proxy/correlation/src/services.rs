@@ -25,7 +25,7 @@ use crate::resource::{ServiceFilter, ServiceId};
 use crate::session::CorrelationSession;
 pub(crate) use edges::{EdgeCalls, query_request_counters, resolve_edges};
 use failed_scrapes::FailedScrapes;
-pub use map::build_service_map;
+pub use map::{build_service_map, count_service_calls};
 pub(crate) use observed_calls::add_observed_calls;
 pub(crate) use traffic::{ActivePeriods, RequestTotals};
 

@@ -141,7 +141,12 @@ impl<'a> CorrelationSession<'a> {
 
     /// Reports the warnings about queries that need whole traces. Only a user's queries can make them relevant.
     pub(crate) fn report_federation_warnings(&self) {
-        self.outcome.lock().warnings.extend(self.context.federation_warnings());
+        self.outcome.lock().warnings.extend(self.context.warnings());
+    }
+
+    /// Reports the warnings that members of a federation have sent, such as those about sampled counts.
+    pub fn report_member_warnings(&self) {
+        self.outcome.lock().warnings.extend(self.context.member_warnings());
     }
 
     /// Turns an exceeded query limit into a warning that `what` was skipped. Other errors are returned.
@@ -259,6 +264,7 @@ impl<'a> CorrelationSession<'a> {
         let executor = TraceQueryExecutor::start(self.engine, self.next_context()).await?;
         let (states, missing) = executor.gather_states(0, query).await?;
         self.record_missing(missing);
+        self.outcome.lock().warnings.extend(executor.extrapolation_notice().map(str::to_owned));
         Ok(states)
     }
 

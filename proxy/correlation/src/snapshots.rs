@@ -14,8 +14,8 @@ mod expiry;
 mod selection;
 
 pub use tricord_api::types::snapshots::{Snapshot, SnapshotSize, SnapshotState};
-use tricord_model::Tenant;
-use tricord_proxy_engine::{Engine, Error};
+use tricord_model::{DeletionTarget, Tenant};
+use tricord_proxy_engine::{Engine, Error, deletion_log};
 use tricord_runtime::now_ms;
 
 use crate::period::Period;
@@ -256,7 +256,7 @@ pub(crate) async fn list_archives(engine: &Engine, tenant: &Tenant) -> Result<Ve
     Ok(archives)
 }
 
-/// Deletes the snapshot `name` and its data.
+/// Deletes the snapshot `name` and its data, and records that for restores.
 ///
 /// # Errors
 /// Same as [`find`]. Also fails while the snapshot is being copied, because later writes would outlive it.
@@ -272,9 +272,24 @@ pub async fn delete(engine: &Engine, tenant: &Tenant, name: &str) -> Result<(), 
         if snapshot.state == SnapshotState::Copying {
             return Err(still_copying(name));
         }
+        // The record comes first, because a repeated request would no longer find the snapshot.
+        deletion_log::record(engine, tenant, &DeletionTarget::Snapshot(snapshot.id.clone())).await?;
         store.discard(snapshot).await?;
     }
     Ok(())
+}
+
+/// Deletes the snapshot with the given ID, if it exists. Unlike [`delete`], a restore does not repeat this, and the caller must
+/// ensure that the copy has ended.
+///
+/// # Errors
+/// Fails if a shard is missing.
+#[tricord_runtime::boxed_future]
+pub async fn discard(engine: &Engine, tenant: &Tenant, id: &str) -> Result<(), Error> {
+    let store = SnapshotStore::new(engine, tenant);
+    let found = store.list().await?.into_iter().find(|snapshot| snapshot.id == id);
+    let Some(snapshot) = found else { return Ok(()) };
+    store.discard(snapshot).await
 }
 
 fn not_found(name: &str) -> Error {

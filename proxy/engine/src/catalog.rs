@@ -9,6 +9,8 @@
 //! member of a federation that stores them. Entries keep their original labels, from which [`build_selectors`]
 //! derives queries for any set of resources.
 
+mod donors;
+mod history;
 mod identity;
 mod joins;
 mod records;
@@ -18,6 +20,7 @@ mod selectors;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use history::fetch_last_known_resources;
 pub use identity::{CatalogEntry, ENVIRONMENT_LABELS, ResourceIdentity, resolve_attributes, resolve_labels};
 pub use search::{add_label_aliases, find_resources};
 pub use selectors::{build_selectors, format_selector, format_span_condition};

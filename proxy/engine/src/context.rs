@@ -1,17 +1,47 @@
 //! The parameters that queries in all languages share.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use tricord_fragment::QueryLimits;
 use tricord_model::Tenant;
 
 use crate::error::Error;
-use crate::federation::{FederatedQuery, Member};
+use crate::federation::{FederatedQuery, Member, SkippedMemberPolicy};
 use crate::limits::TenantQueryLimits;
 use crate::plan::virtual_label::{CLUSTER_LABEL, TENANT_LABEL, VirtualLabel};
 use crate::scatter::{MemberGap, MissingReason, MissingShard, describe_missing};
 use crate::tenants::TenantSet;
+
+/// Maximum number of warnings that one query keeps.
+const MAX_WARNINGS: usize = 20;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum WarningOrigin {
+    Local,
+    Member,
+}
+
+/// The reasons why the results of a request may be wrong. Clones share them.
+#[derive(Clone, Debug, Default)]
+pub struct QueryWarnings(Arc<Mutex<BTreeMap<String, WarningOrigin>>>);
+
+impl QueryWarnings {
+    /// Returns the warnings so far, sorted.
+    #[must_use]
+    pub fn to_vec(&self) -> Vec<String> {
+        self.0.lock().keys().cloned().collect()
+    }
+
+    fn insert(&self, warning: String, origin: WarningOrigin) {
+        let mut warnings = self.0.lock();
+        if warnings.len() < MAX_WARNINGS {
+            warnings.insert(warning, origin);
+        }
+    }
+}
 
 /// The tenants, limits and deadline of one query. [`Engine::context`](crate::Engine::context) resolves the
 /// limits once, so a change to a tenant's overrides does not affect running queries.
@@ -32,6 +62,8 @@ pub struct QueryContext {
     pub(crate) allows_sparse_result: bool,
     allows_partial: bool,
     allows_result_cache: bool,
+    /// Shared by all clones, so that subqueries add to the warnings of their request.
+    warnings: QueryWarnings,
 }
 
 impl QueryContext {
@@ -51,6 +83,7 @@ impl QueryContext {
             allows_sparse_result: false,
             allows_partial: false,
             allows_result_cache: false,
+            warnings: QueryWarnings::default(),
         }
     }
 
@@ -135,6 +168,19 @@ impl QueryContext {
         self.with_forked_federation(|query| query.requires_local_shards = true)
     }
 
+    /// Sets what the query does about the remote members if it uses tags. By default, they are missing.
+    #[must_use]
+    pub fn with_skipped_member_policy(self, policy: SkippedMemberPolicy) -> Self {
+        self.with_forked_federation(|query| query.skipped_member_policy = policy)
+    }
+
+    /// Returns whether `name` is a remote member that the query has skipped because it uses tags.
+    #[must_use]
+    pub fn has_skipped_member(&self, name: &str) -> bool {
+        self.federation.as_ref().is_some_and(|query| query.skips_remote_members())
+            && self.members().any(|member| member.client.is_some() && member.name.as_str() == name)
+    }
+
     /// Returns the context for one of several queries of a request. If that query uses tags, only it skips the remote
     /// members.
     #[must_use]
@@ -172,10 +218,36 @@ impl QueryContext {
         self.federation.as_ref().map_or(Ok(()), |query| query.check_selection(&self.tenants))
     }
 
-    /// Returns the warnings about members of a federation so far, other than missing members.
+    /// Makes the query add its warnings to those of a request.
     #[must_use]
-    pub fn federation_warnings(&self) -> Vec<String> {
-        self.federation.as_ref().map(|query| query.warnings()).unwrap_or_default()
+    pub fn with_warnings(mut self, warnings: QueryWarnings) -> Self {
+        self.warnings = warnings;
+        self
+    }
+
+    /// Records why the result may be wrong.
+    pub(crate) fn warn(&self, warning: impl Into<String>) {
+        self.warnings.insert(warning.into(), WarningOrigin::Local);
+    }
+
+    /// Records a warning in the response of a federation member.
+    pub(crate) fn add_member_warning(&self, member: &str, warning: &str) {
+        self.warnings.insert(format!("cluster {member}: {warning:.1000}"), WarningOrigin::Member);
+    }
+
+    /// Returns the warnings that members of a federation have sent so far.
+    #[must_use]
+    pub fn member_warnings(&self) -> Vec<String> {
+        let warnings = self.warnings.0.lock();
+        let sent = warnings.iter().filter(|(_, origin)| **origin == WarningOrigin::Member);
+        sent.map(|(warning, _)| warning.clone()).collect()
+    }
+
+    /// Returns the warnings so far, including those about members of a federation. Missing shards and members are
+    /// reported separately.
+    #[must_use]
+    pub fn warnings(&self) -> Vec<String> {
+        self.warnings.to_vec()
     }
 
     /// Returns the labels that distinguish the query's tenants and clusters.
@@ -219,7 +291,7 @@ impl QueryContext {
         let mut reasons = vec![describe_missing(&missing)];
         // Only a member's warnings explain why its result is incomplete.
         if missing.iter().any(|missing| missing.reason == MissingReason::Member(MemberGap::Incomplete)) {
-            reasons.extend(self.federation_warnings());
+            reasons.extend(self.warnings());
         }
         Err(Error::Unavailable(reasons.join("; ")))
     }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use tricord_fragment::LabelQuery;
 use tricord_fragment::log::LogLinesQuery;
 use tricord_model::time_units::NANOS_PER_MS;
-use tricord_model::{DeletionSpec, Tenant};
+use tricord_model::{DeletionSpec, DeletionTarget, Tenant};
 use tricord_routing::PROFILE_DELETES_FORMAT_LEVEL;
 use tricord_runtime::now_ms;
 
@@ -25,33 +25,51 @@ const MATCH_TIMEOUT: Duration = Duration::from_secs(5);
 /// Returns `false` if a complete search finds no log line, series or profile that `deletion` selects.
 #[tricord_runtime::boxed_future]
 pub async fn may_match(engine: &Engine, tenant: &Tenant, deletion: &DeletionSpec) -> bool {
-    let result = tokio::time::timeout(MATCH_TIMEOUT, has_match(engine, tenant, deletion)).await;
-    !matches!(result, Ok(Ok(false)))
+    count_matches(engine, tenant, deletion, 1).await != Some(0)
 }
 
-async fn has_match(engine: &Engine, tenant: &Tenant, deletion: &DeletionSpec) -> Result<bool, Error> {
+/// Counts up to `limit` log lines, series or profiles that `deletion` selects. Returns `None` if the search fails.
+#[tricord_runtime::boxed_future]
+pub async fn count_matches(
+    engine: &Engine,
+    tenant: &Tenant,
+    deletion: &DeletionSpec,
+    limit: u16,
+) -> Option<usize> {
+    let result = tokio::time::timeout(MATCH_TIMEOUT, search(engine, tenant, deletion, limit)).await;
+    result.ok().and_then(Result::ok)
+}
+
+async fn search(
+    engine: &Engine,
+    tenant: &Tenant,
+    deletion: &DeletionSpec,
+    limit: u16,
+) -> Result<usize, Error> {
     let context = engine.context(tenant.clone().into(), now_ms());
     let DeletionSpec { start_ms, end_ms, .. } = *deletion;
 
     if deletion.deletes_profiles {
-        return Ok(!list_profiles(engine, &context, deletion.into(), 1).await?.value.is_empty());
+        return Ok(list_profiles(engine, &context, deletion.into(), limit.into()).await?.value.len());
     }
 
     let Some(query) = deletion.log_query.clone() else {
-        let query = LabelQuery { matchers: deletion.selectors.clone(), start_ms, end_ms, limit: 1 };
-        return Ok(!list_series(engine, &context, query).await?.value.items.is_empty());
+        let query =
+            LabelQuery { matchers: deletion.selectors.clone(), start_ms, end_ms, limit: limit.into() };
+        return Ok(list_series(engine, &context, query).await?.value.items.len());
     };
 
     let query = LogLinesQuery {
         query,
         start_ns: start_ms.saturating_mul(NANOS_PER_MS),
         end_ns: end_ms.saturating_add(1).saturating_mul(NANOS_PER_MS),
-        limit: 1,
+        limit: limit.into(),
         forward: false,
         cursor: None,
+        arrived: None,
     };
     let executor = LogQueryExecutor::start(engine, context).await?;
-    Ok(!executor.query_lines(query).await?.lines.is_empty())
+    Ok(executor.query_lines(query).await?.lines.len())
 }
 
 /// Checks that a client's `deletion` selects only by stored labels.
@@ -96,7 +114,7 @@ async fn delete_and_record(engine: &Engine, tenant: &Tenant, deletion: &Deletion
     if deletion.pin_query.is_some() {
         return Ok(());
     }
-    deletion_log::record(engine, tenant, deletion).await
+    deletion_log::record(engine, tenant, &DeletionTarget::Records(deletion.clone())).await
 }
 
 /// Fails if a federated tenant selects by the cluster label. Data nodes compare stored labels only, so a

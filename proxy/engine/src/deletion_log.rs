@@ -5,7 +5,7 @@
 //! the tenant's name, a space and [`RecordedDeletion::spec`].
 
 use tricord_model::time_units::DAY_MS;
-use tricord_model::{DeletionSpec, RecordedDeletion, Tenant};
+use tricord_model::{DeletionTarget, RecordedDeletion, Tenant};
 use tricord_runtime::now_ms;
 
 use crate::engine::Engine;
@@ -25,14 +25,17 @@ fn open(engine: &Engine) -> Result<Journal<'_>, Error> {
 }
 
 /// Records a deletion durably.
+///
+/// # Errors
+/// [`Error::Unavailable`] if the journal's shard is missing.
 #[tricord_runtime::boxed_future]
-pub(crate) async fn record(engine: &Engine, tenant: &Tenant, deletion: &DeletionSpec) -> Result<(), Error> {
+pub async fn record(engine: &Engine, tenant: &Tenant, target: &DeletionTarget) -> Result<(), Error> {
     if !engine.supports_archives() {
         return Ok(());
     }
 
     let journal = open(engine)?;
-    let RecordedDeletion { time_ms, tenant, spec } = RecordedDeletion::new(now_ms(), tenant, deletion);
+    let RecordedDeletion { time_ms, tenant, spec } = RecordedDeletion::new(now_ms(), tenant, target);
     let mut entry = JournalEntry { time_ms, body: format!("{tenant} {spec}").into() };
 
     // A journal returns one entry per millisecond, so the loser of a concurrent append takes a later one.
@@ -65,10 +68,19 @@ pub(crate) async fn remove_expired(engine: &Engine, time_ms: i64) -> Result<(), 
 /// [`Error::Unavailable`] if the journal's shard is missing.
 #[tricord_runtime::boxed_future]
 pub async fn read(engine: &Engine) -> Result<Vec<RecordedDeletion>, Error> {
+    read_since(engine, 0).await
+}
+
+/// Like [`read`], for the deletions from `since_ms` on.
+///
+/// # Errors
+/// Same as [`read`].
+#[tricord_runtime::boxed_future]
+pub async fn read_since(engine: &Engine, since_ms: i64) -> Result<Vec<RecordedDeletion>, Error> {
     let journal = open(engine)?;
     let mut deletions: Vec<RecordedDeletion> = Vec::new();
     loop {
-        let start_ms = deletions.last().map_or(0, |last| last.time_ms + 1);
+        let start_ms = deletions.last().map_or(since_ms, |last| last.time_ms + 1);
         let page = journal.read(NAME, start_ms..i64::MAX, PAGE_ENTRIES).await?;
         if page.is_empty() {
             return Ok(deletions);

@@ -289,6 +289,7 @@ impl<'a> DocumentCollection<'a> {
             limit: 1,
             forward: true,
             cursor: None,
+            arrived: None,
         };
         let result = self.run_fragment(FragmentBody::LogLines(query)).await?;
         let Some(line) = merge_lines(result.partials, 1, true)?.lines.pop() else { return Ok(None) };

@@ -12,7 +12,9 @@ use tricord_fragment::trace::{
     ComparisonOp, ConditionValue, SearchQuery, SpanCondition, SpanField, TraceById, TraceSummary,
     TraceqlSearch,
 };
-use tricord_model::{DeletionSpec, NodeId, ShardId, SpanRecord, Tenant, TraceId, escape_regexp, protobuf};
+use tricord_model::{
+    DeletionSpec, DeletionTarget, NodeId, ShardId, SpanRecord, Tenant, TraceId, escape_regexp, protobuf,
+};
 use tricord_routing::{NodeRole, STORE_FORMAT_LEVEL, trace_shard};
 use tricord_runtime::now_ms;
 use tricord_wire::proto::datanode::{NodeStatusRequest, NodeStatusResponse};
@@ -184,7 +186,7 @@ pub async fn erase(engine: &Engine, tenant: &Tenant, ids: &BTreeSet<TraceId>) ->
         let ids: Vec<TraceId> = ids.iter().copied().collect();
         for chunk in ids.chunks(MAX_FOUND_TRACES) {
             let Some(erasure) = DeletionSpec::erasure(chunk.to_vec()) else { continue };
-            deletion_log::record(engine, tenant, &erasure).await?;
+            deletion_log::record(engine, tenant, &DeletionTarget::Records(erasure)).await?;
         }
     }
 

@@ -2,7 +2,7 @@
 //!
 //! Members are treated like the tenants of a multi-tenant query. Each fragment is rewritten for each member
 //! (`plan::virtual_label`), and its partials get the cluster label before they are merged. The label makes the
-//! members disjoint, so their results are added and never deduplicated.
+//! members disjoint, so their results are added. Only the copies of a span are removed (`merge::span_copies`).
 //!
 //! The engine reaches a remote member through a [`MemberClient`]. A Tricord member runs the fragment on its
 //! own data only (`member_query`), so queries cannot loop.
@@ -15,7 +15,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use futures::future::BoxFuture;
-use parking_lot::Mutex;
 use tricord_fragment::sql::StoredTable;
 use tricord_fragment::{Fragment, FragmentBody, Partial};
 use tricord_model::Tenant;
@@ -32,8 +31,6 @@ use crate::tenants::TenantSet;
 pub const MAX_MEMBERS: usize = 128;
 /// The selection of clusters that reads only the local data, as if there were no federation.
 pub const LOCAL_ONLY: &str = "__local__";
-/// Maximum number of warnings of members that one query keeps.
-const MAX_WARNINGS: usize = 20;
 
 /// Returns whether a member of this `kind` stores the signal that `body` reads.
 pub(crate) fn has_signal(kind: MemberKind, body: &FragmentBody) -> bool {
@@ -112,6 +109,8 @@ pub struct MemberResponse {
     pub is_incomplete: bool,
     /// Warnings for the client.
     pub warnings: Vec<String>,
+    /// If the member is itself an entry point, the names of its remote members, which it has not read.
+    pub omitted_members: Vec<String>,
     /// The memory reservation of the partials.
     pub resources: QueryResources,
 }
@@ -162,11 +161,10 @@ impl Federation {
         self.members.iter().filter(move |member| member.tenants.contains_key(tenant))
     }
 
-    /// Returns the warning for a result that has only the local data of `tenants`, if they have remote members.
+    /// Returns the warning for a result that has only the local data of `tenant`, if it has remote members.
     #[must_use]
-    pub fn local_only_warning(&self, tenants: &[Tenant]) -> Option<String> {
-        let has_remote_members =
-            tenants.iter().any(|tenant| self.members_for(tenant).any(|member| member.client.is_some()));
+    pub fn local_only_warning(&self, tenant: &Tenant) -> Option<String> {
+        let has_remote_members = self.members_for(tenant).any(|member| member.client.is_some());
         has_remote_members.then(|| LOCAL_ONLY_WARNING.to_owned())
     }
 
@@ -176,6 +174,17 @@ impl Federation {
             move |member: &&Member| tenants.all().iter().any(|tenant| member.tenants.contains_key(tenant));
         self.members.iter().filter(is_mapped)
     }
+}
+
+/// What a query that uses tags does about the remote members, which it can never read.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SkippedMemberPolicy {
+    /// Reports them as missing, like unavailable members.
+    Missing,
+    /// Names them in a warning. The result counts as complete.
+    Warn,
+    /// Fails with an error that is not retryable.
+    Reject,
 }
 
 /// The state that all fragments of a federated query share.
@@ -188,8 +197,8 @@ pub(crate) struct FederatedQuery {
     pub(crate) skips_foreign_members: bool,
     /// Whether a missing shard of the local cluster is an error, even if the result may be partial.
     pub(crate) requires_local_shards: bool,
+    pub(crate) skipped_member_policy: SkippedMemberPolicy,
     skips_remote_members: AtomicBool,
-    warnings: Arc<Mutex<BTreeSet<String>>>,
 }
 
 impl FederatedQuery {
@@ -214,18 +223,17 @@ impl FederatedQuery {
             selection,
             skips_foreign_members: false,
             requires_local_shards: false,
+            skipped_member_policy: SkippedMemberPolicy::Missing,
             skips_remote_members: AtomicBool::new(false),
-            warnings: Arc::default(),
         })
     }
 
-    /// Returns the state of a query that is part of this one. The two share their warnings.
+    /// Returns the state of a query that is part of this one.
     pub(crate) fn fork(&self) -> Self {
         Self {
             federation: Arc::clone(&self.federation),
             selection: self.selection.clone(),
             skips_remote_members: AtomicBool::new(false),
-            warnings: Arc::clone(&self.warnings),
             ..*self
         }
     }
@@ -260,7 +268,7 @@ impl FederatedQuery {
             && (member.kind == MemberKind::Tricord || !self.skips_foreign_members)
     }
 
-    /// Makes later fragments report the remote members as missing. Tags are resolved with the local resource
+    /// Makes later fragments skip the remote members. Tags are resolved with the local resource
     /// catalog, so they would be wrong for the data of other clusters.
     pub(crate) fn skip_remote_members(&self) {
         self.skips_remote_members.store(true, Ordering::Relaxed);
@@ -268,16 +276,5 @@ impl FederatedQuery {
 
     pub(crate) fn skips_remote_members(&self) -> bool {
         self.skips_remote_members.load(Ordering::Relaxed)
-    }
-
-    pub(crate) fn warn(&self, warning: String) {
-        let mut warnings = self.warnings.lock();
-        if warnings.len() < MAX_WARNINGS {
-            warnings.insert(warning);
-        }
-    }
-
-    pub(crate) fn warnings(&self) -> Vec<String> {
-        self.warnings.lock().iter().cloned().collect()
     }
 }

@@ -176,6 +176,7 @@ impl<'a> Journal<'a> {
             limit,
             forward,
             cursor: None,
+            arrived: None,
         });
         let shards =
             ShardSelection::Target(ScrapeTarget { job: ARCHIVE.to_owned(), instance: self.name.to_owned() });

@@ -68,6 +68,7 @@ mod session;
 mod settings;
 pub mod sql;
 mod step_reuse;
+pub mod stored_tenants;
 mod summary_cache;
 pub mod summary_reuse;
 pub mod tags;
@@ -77,7 +78,7 @@ pub mod traceql;
 pub mod write;
 
 pub use cluster_name::ClusterName;
-pub use context::QueryContext;
+pub use context::{QueryContext, QueryWarnings};
 pub use engine::Engine;
 pub use error::{Error, ErrorKind};
 pub use metrics::EngineMetrics;

@@ -43,7 +43,12 @@ pub async fn execute(
     shard_stride: Option<NonZeroUsize>,
 ) -> Result<MemberResponse, Error> {
     let mut context = context.without_federation();
-    context.single_tenant()?;
+    let omitted_members: Vec<String> = engine
+        .federation()
+        .members_for(context.single_tenant()?)
+        .filter(|member| member.client.is_some())
+        .map(|member| member.name.to_string())
+        .collect();
 
     let own = context.limits;
     let requested = fragment.limits;
@@ -83,6 +88,7 @@ pub async fn execute(
         partials: result.partials,
         calls: result.calls,
         missing: result.missing,
+        omitted_members,
         resources,
         ..MemberResponse::default()
     })
@@ -114,7 +120,7 @@ fn validate(body: &FragmentBody, limits: QueryLimits) -> Result<(), Error> {
             check_steps(grid.start_ms, grid.end_ms, grid.step_ms, limits.max_samples)
         }
         B::LogSeries(query) => check_steps(query.start_ns, query.end_ns, query.step_ns, MAX_STEPS),
-        B::LogLines(query) => check("lines", query.limit.into(), MAX_LINES),
+        B::LogLines(query) => check("lines", query.max_lines() as u64, MAX_LINES),
         B::TraceSearch(query) => check("traces", query.limit.into(), MAX_TRACES),
         B::Traceql(query) => check("traces", query.limit.into(), MAX_TRACES),
         B::TraceqlSeries(query) => {

@@ -4,5 +4,6 @@ pub mod catalog;
 pub mod lists;
 pub mod logql;
 pub mod promql;
+pub mod span_copies;
 pub mod trace;
 pub mod virtual_label;

@@ -6,7 +6,9 @@
 //! A result holds its permit. Call [`release_permit`](crate::resources::QueryResources::release_permit)
 //! before a second query, or a tenant with a single permit waits for itself.
 
+mod cumulative;
 mod parse;
+mod trace_spans;
 
 use std::collections::BTreeSet;
 
@@ -14,16 +16,18 @@ use tricord_fragment::{FragmentBody, PartialBody};
 use tricord_model::Labels;
 use tricord_profile::{
     FrameDetail, MergedProfile, ProfileChunk, ProfileHeader, ProfileOperation, ProfileQuery, ProfileResult,
-    ProfileSelector, ProfileType, TotalSeries,
+    ProfileSelector, ProfileTotals, ProfileType, SAMPLE_LABELS_LABEL, TotalSeries,
 };
 
 use crate::context::QueryContext;
 use crate::engine::Engine;
 use crate::error::Error;
 use crate::lookup::LookupResult;
+use crate::plan::virtual_label::CLUSTER_LABEL;
 use crate::resources::MAX_INLINE_MERGE_BYTES;
-use crate::scatter::{ReplicaSelection, ShardSelection};
+use crate::scatter::{MissingShard, ReplicaSelection, ShardSelection};
 use crate::tenant_fanout::{explain_rejection, fetch};
+use cumulative::warn_if_cumulative;
 
 pub use parse::{parse_matchers, parse_query, parse_span_id, parse_trace_id};
 
@@ -34,6 +38,8 @@ const SPAN_MARGIN_MS: i64 = 120_000;
 const MAX_STEPS: u64 = 11_000;
 /// Maximum number of profile, span and trace IDs in a selector.
 const MAX_SELECTED_IDS: usize = 10_000;
+/// Maximum number of span IDs and weights that the proxy adds to a selector.
+const MAX_DERIVED_ITEMS: usize = 1_000_000;
 /// Maximum number of labels to group by or to keep.
 const MAX_LABEL_NAMES: usize = 256;
 /// Estimated memory usage while call trees are merged, as a multiple of their size.
@@ -58,11 +64,22 @@ pub async fn list_series(
         let ProfileResult::Series(series) = result else { return None };
 
         // The series of a federation have their cluster, even if it was not requested.
-        let is_kept = |name: &str| label_names.is_empty() || label_names.iter().any(|kept| kept == name);
+        let is_kept = |name: &str| {
+            if label_names.is_empty() {
+                is_visible(name)
+            } else {
+                label_names.iter().any(|kept| kept == name)
+            }
+        };
         let reduced: BTreeSet<Labels> = series.iter().map(|labels| labels.filtered(is_kept)).collect();
         Some(reduced.into_iter().filter(|labels| !labels.is_empty()).collect())
     })
     .await
+}
+
+/// Returns whether lists show a label.
+fn is_visible(name: &str) -> bool {
+    name != SAMPLE_LABELS_LABEL
 }
 
 /// Returns the sorted label names of the selected series.
@@ -77,7 +94,7 @@ pub async fn list_label_names(
 ) -> Result<LookupResult<Vec<String>>, Error> {
     let query = ProfileQuery { selector, operation: ProfileOperation::LabelNames };
     run_query(engine, context, query, |result| match result {
-        ProfileResult::LabelNames(names) => Some(names.into_iter().collect()),
+        ProfileResult::LabelNames(names) => Some(names.into_iter().filter(|name| is_visible(name)).collect()),
         _ => None,
     })
     .await
@@ -119,7 +136,12 @@ pub async fn list_profiles(
 ) -> Result<LookupResult<Vec<ProfileHeader>>, Error> {
     let query = ProfileQuery { selector, operation: ProfileOperation::Headers { limit } };
     run_query(engine, context, query, |result| match result {
-        ProfileResult::Headers(headers) => Some(headers),
+        ProfileResult::Headers(mut headers) => {
+            for header in &mut headers {
+                header.labels = header.labels.filtered(is_visible);
+            }
+            Some(headers)
+        }
         _ => None,
     })
     .await
@@ -137,13 +159,63 @@ pub async fn query_totals(
     group_by: Vec<String>,
     step_ms: i64,
 ) -> Result<LookupResult<Vec<TotalSeries>>, Error> {
-    let operation = ProfileOperation::Totals { group_by: group_by.clone(), step_ms };
-    let query = ProfileQuery { selector: selector.clone(), operation };
-    run_query(engine, context, query, move |result| match result {
-        ProfileResult::Totals(totals) => Some(totals.finish(&selector, &group_by)),
+    warn_if_cumulative(engine, context, &selector).await?;
+
+    let is_level = selector.is_level();
+    let totals = fetch_totals(engine, context, &selector, &group_by, step_ms).await?;
+    Ok(map_totals(context, totals, is_level, move |totals| totals.finish(&selector, &group_by, step_ms))
+        .await)
+}
+
+/// Returns the merged totals. For levels, they include all uploads of the selected senders.
+async fn fetch_totals(
+    engine: &Engine,
+    context: &QueryContext,
+    selector: &ProfileSelector,
+    group_by: &[String],
+    step_ms: i64,
+) -> Result<LookupResult<ProfileTotals>, Error> {
+    let operation = ProfileOperation::Totals { group_by: group_by.to_vec(), step_ms };
+    let unwrap_totals = |result: ProfileResult| match result {
+        ProfileResult::Totals(totals) => Some(totals),
         _ => None,
-    })
-    .await
+    };
+    let query = ProfileQuery { selector: selector.clone(), operation: operation.clone() };
+    let mut selected = run_query(engine, context, query, unwrap_totals).await?;
+    let Some(selector) = selected.value.sender_selector(selector) else { return Ok(selected) };
+
+    selected.resources.release_permit();
+    let senders = run_query(engine, context, ProfileQuery { selector, operation }, unwrap_totals).await?;
+    selected.value.set_sender_totals(senders.value);
+    selected.resources.join(senders.resources);
+    add_missing(&mut selected.missing, senders.missing);
+    Ok(selected)
+}
+
+/// Converts totals, in the blocking pool if they are large, and reports the warning of a level.
+async fn map_totals<T: Send + 'static>(
+    context: &QueryContext,
+    LookupResult { value, missing, resources }: LookupResult<ProfileTotals>,
+    is_level: bool,
+    convert: impl FnOnce(ProfileTotals) -> T + Send + 'static,
+) -> LookupResult<T> {
+    let is_large = value.memory_bytes() as u64 > MAX_INLINE_MERGE_BYTES;
+    let finish = move || {
+        let warning = if is_level { value.level_warning() } else { None };
+        (convert(value), warning)
+    };
+
+    let (value, warning) = tricord_runtime::blocking_when(is_large, finish).await;
+    if let Some(warning) = warning {
+        context.warn(warning);
+    }
+    LookupResult { value, missing, resources }
+}
+
+fn add_missing(missing: &mut Vec<MissingShard>, added: Vec<MissingShard>) {
+    missing.extend(added);
+    missing.sort_unstable();
+    missing.dedup();
 }
 
 /// Returns the unpruned sum of the selected profiles, or their average if the type is a level. If the
@@ -163,16 +235,44 @@ pub async fn merge_profiles(
         selector.end_ms = selector.end_ms.saturating_add(SPAN_MARGIN_MS);
     }
 
-    let is_level = selector.is_level();
-    let query = ProfileQuery { selector, operation: ProfileOperation::Merge { detail } };
-    run_query(engine, context, query, move |result| {
+    let operation = ProfileOperation::Merge { detail };
+    validate(&ProfileQuery { selector: selector.clone(), operation: operation.clone() })?;
+    warn_if_cumulative(engine, context, &selector).await?;
+    let traces = trace_spans::add_trace_spans(engine, context, &mut selector).await?;
+    let mut missing = traces.missing;
+
+    // The weight of a series depends on all shards, so the headers of levels are read first.
+    let mut average = None;
+    if selector.is_level() {
+        let totals = fetch_totals(engine, context, &selector, &[], i64::MAX).await?;
+        let result =
+            map_totals(context, totals, true, |totals| totals.level_average(CLUSTER_LABEL.name)).await;
+        // A tenant may have only one permit, which the next query needs.
+        drop(result.resources);
+        missing.extend(result.missing);
+        average = result.value;
+    }
+    selector.level_weights = average.as_ref().map(|average| average.weights.clone()).unwrap_or_default();
+
+    let trace_count = selector.trace_ids.len();
+    let query = ProfileQuery { selector: selector.clone(), operation };
+    let finish = move |result: ProfileResult| {
         let ProfileResult::Merge(mut merged) = result else { return None };
-        if is_level {
-            merged.average_levels();
+        if selector.is_level() {
+            merged.average_levels(&selector, average.as_ref());
         }
         Some(*merged)
-    })
-    .await
+    };
+    let mut result = run_query(engine, context, query, finish).await?;
+    add_missing(&mut result.missing, missing);
+
+    // If the only trace has samples, then its profiler records trace IDs.
+    if let Some(id) = traces.value.filter(|_| result.value.profile_count() == 0 || trace_count > 1) {
+        context.warn(format!(
+            "trace {id} is not stored, so samples that have only a span ID are missing; use span_id"
+        ));
+    }
+    Ok(result)
 }
 
 /// Returns the selected profiles with their rows and spans. Their order and their division into chunks are
@@ -247,6 +347,9 @@ pub(crate) fn validate(ProfileQuery { selector, operation }: &ProfileQuery) -> R
             "the query has {id_count} profile, span and trace IDs, which exceeds the limit of \
              {MAX_SELECTED_IDS}"
         ),
+        _ if selector.trace_span_ids.len() + selector.level_weights.len() > MAX_DERIVED_ITEMS => {
+            format!("the query selects more than {MAX_DERIVED_ITEMS} spans and series; select fewer")
+        }
         ProfileOperation::Totals { .. } | ProfileOperation::Merge { .. }
             if selector.profile_type.is_none() =>
         {

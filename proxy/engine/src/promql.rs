@@ -16,6 +16,8 @@ use std::time::{Duration, Instant};
 
 use futures::future::try_join_all;
 use tricord_fragment::{FragmentBody, FragmentStats, LabelQuery};
+use tricord_model::period::Period;
+use tricord_model::{MemberKind, SERVICE_GRAPH_PREFIX};
 use tricord_promql::ast::{Expr, ExprKind, RangeMode};
 use tricord_promql::eval::{
     AnnotationCollector, EvalError, EvalOptions, EvalStats, evaluate_unrendered, finish_columns,
@@ -140,12 +142,33 @@ const MAX_INLINE_VALUES: usize = 4096;
 /// selectors of `info` depend on the series that it has read.
 const MAX_EVALUATION_ROUNDS: usize = 4;
 
+const SUBQUERY_WARNING: &str = "PromQL warning: a subquery may be approximate over downsampled data";
+const SERVICE_GRAPH_WARNING: &str =
+    "the service graph metrics have no edges between clusters; the service map estimates them";
+
 /// Cancels an evaluation in the blocking pool when the query's future is dropped.
 struct CancelOnDrop(Arc<AtomicBool>);
 
 impl Drop for CancelOnDrop {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
+    }
+}
+
+/// Returns a time range that includes all samples that a query reads. Its bounds may not be valid times.
+#[must_use]
+pub fn read_range(engine: &Engine, request: &QueryRequest) -> Period {
+    let lookback_ms = request.lookback_ms.unwrap_or(engine.settings().lookback_ms);
+    expr_read_range(&request.expr, request.grid, lookback_ms)
+}
+
+/// Like [`read_range`], for an expression that is evaluated at the steps of `grid`.
+#[must_use]
+pub fn expr_read_range(expr: &Expr, grid: EvalGrid, lookback_ms: i64) -> Period {
+    let EvalGrid { start_ms, end_ms, .. } = grid;
+    match caching::history_ms(expr, lookback_ms) {
+        Some(history_ms) => Period { start_ms: start_ms.saturating_sub(history_ms), end_ms },
+        None => Period { start_ms: 0, end_ms: i64::MAX },
     }
 }
 
@@ -223,11 +246,29 @@ async fn evaluate_query(
     slices::evaluate_in_slices(&query, &mut output).await?;
     drop(tag_memory);
 
+    let clusters = request.context.members().filter(|member| member.kind != MemberKind::Loki);
+    if clusters.count() > 1 && request.text.contains(SERVICE_GRAPH_PREFIX) {
+        request.context.warn(SERVICE_GRAPH_WARNING);
+    }
+
     engine.metrics().samples.inc_by(output.stats.samples);
     output.annotations = output.collected_annotations.render(Some(&request.text));
-    output.annotations.warnings.extend(request.context.federation_warnings());
+    output.annotations.warnings.extend(request.context.warnings());
+    warn_about_downsampled_subqueries(&request.expr, &mut output.annotations);
     output.missing = request.context.check_missing(output.missing)?;
     Ok(output)
+}
+
+/// Warns that a subquery sees only the kept samples of downsampled data. The evaluator cannot do this, because a
+/// data node may receive only the inner expression.
+fn warn_about_downsampled_subqueries(expr: &Expr, annotations: &mut Annotations) {
+    if annotations.is_downsampled() {
+        expr.walk(&mut |node| {
+            if matches!(node.kind, ExprKind::Subquery(_)) {
+                annotations.warnings.insert(SUBQUERY_WARNING.to_owned());
+            }
+        });
+    }
 }
 
 /// Evaluates the steps of `grid` into `output.value`. Returns the size of the subplans' values in bytes, or `None` if a

@@ -1,5 +1,7 @@
 //! Metric queries for rule evaluation. All three languages are evaluated on a PromQL grid and return a PromQL
-//! value. A missing shard fails the query.
+//! value. A missing shard of the local cluster fails the query.
+
+use std::collections::BTreeSet;
 
 use tricord_logql::ast::Expr as LogqlExpr;
 use tricord_logql::metric as log_metric;
@@ -14,13 +16,47 @@ use crate::context::QueryContext;
 use crate::engine::Engine;
 use crate::error::Error;
 use crate::logql::LogQueryExecutor;
+use crate::plan::virtual_label::CLUSTER_LABEL;
 use crate::promql::{QueryRequest, execute};
+use crate::scatter::{MissingShard, describe_missing};
 use crate::tenants::TenantSet;
 use crate::traceql::{MetricHints, TraceQueryExecutor};
 
+/// The result of a rule's query.
+#[derive(Debug)]
+pub struct RuleValue {
+    /// The value of the expression.
+    pub value: QueryValue,
+    /// The remote members whose data the value does not cover completely.
+    pub missing_members: BTreeSet<String>,
+}
+
+impl RuleValue {
+    fn new(value: QueryValue, missing: &[MissingShard]) -> Result<Self, Error> {
+        if missing.iter().any(|missing| missing.cluster.is_none()) {
+            return Err(Error::Unavailable(describe_missing(missing)));
+        }
+        let missing_members = MissingShard::cluster_names(missing).into_iter().map(str::to_owned).collect();
+        Ok(Self { value, missing_members })
+    }
+
+    /// Removes the series of the members that the query has skipped. They come from locally stored rule results.
+    #[must_use]
+    pub fn without_skipped_members(mut self, context: &QueryContext) -> Self {
+        if let QueryValue::Vector(series) = &mut self.value {
+            let is_skipped = |name: &str| context.has_skipped_member(name);
+            series.retain(|column| !column.labels.get(CLUSTER_LABEL.name).is_some_and(is_skipped));
+        }
+        self
+    }
+}
+
 /// Returns the context of a query at the current time that reads all members of the federation and allows no
 /// partial results.
-fn create_context(engine: &Engine, tenants: &[Tenant]) -> Result<QueryContext, Error> {
+///
+/// # Errors
+/// If `tenants` is not a valid set.
+pub fn create_context(engine: &Engine, tenants: &[Tenant]) -> Result<QueryContext, Error> {
     Ok(engine.federated_context(TenantSet::from_slice(tenants)?, tricord_runtime::now_ms(), ""))
 }
 
@@ -31,36 +67,11 @@ fn create_context(engine: &Engine, tenants: &[Tenant]) -> Result<QueryContext, E
 #[tricord_runtime::boxed_future]
 pub async fn evaluate_promql(
     engine: &Engine,
-    tenants: &[Tenant],
-    expr: &Expr,
-    text: &str,
-    grid: EvalGrid,
-) -> Result<QueryValue, Error> {
-    run_promql(engine, create_context(engine, tenants)?, expr, text, grid).await
-}
-
-/// Like [`evaluate_promql`], but reads only the local cluster, and returns the labels as they are stored.
-///
-/// # Errors
-/// Same as [`evaluate_promql`].
-#[tricord_runtime::boxed_future]
-pub async fn evaluate_local_promql(
-    engine: &Engine,
-    tenants: &[Tenant],
-    expr: &Expr,
-    text: &str,
-    grid: EvalGrid,
-) -> Result<QueryValue, Error> {
-    run_promql(engine, create_context(engine, tenants)?.without_federation(), expr, text, grid).await
-}
-
-async fn run_promql(
-    engine: &Engine,
     context: QueryContext,
     expr: &Expr,
     text: &str,
     grid: EvalGrid,
-) -> Result<QueryValue, Error> {
+) -> Result<RuleValue, Error> {
     let request = QueryRequest {
         context,
         expr: expr.clone(),
@@ -70,7 +81,8 @@ async fn run_promql(
         count_steps: false,
         limit: 0,
     };
-    Ok(execute(engine, &request).await?.value)
+    let result = execute(engine, &request).await?;
+    RuleValue::new(result.value, &result.missing)
 }
 
 /// Evaluates a LogQL metric query.
@@ -80,10 +92,10 @@ async fn run_promql(
 #[tricord_runtime::boxed_future]
 pub async fn evaluate_logql(
     engine: &Engine,
-    tenants: &[Tenant],
+    context: QueryContext,
     text: &str,
     grid: EvalGrid,
-) -> Result<QueryValue, Error> {
+) -> Result<RuleValue, Error> {
     let to_nanos = |ms: i64| ms.saturating_mul(NANOS_PER_MS);
     let steps = tricord_series::StepGrid::from_range(
         to_nanos(grid.start_ms),
@@ -91,13 +103,16 @@ pub async fn evaluate_logql(
         to_nanos(grid.step_ms),
     );
 
-    let context = create_context(engine, tenants)?;
     let LogqlExpr::Metric(expr) = tricord_logql::parse(text)? else {
         return Err(Error::BadData("expected a metric query, but got a log query".to_owned()));
     };
-    let value = LogQueryExecutor::start(engine, context).await?.evaluate(expr, steps).await?;
+    let executor = LogQueryExecutor::start(engine, context.with_result_cache(true)).await?;
+    let value = executor.evaluate(expr, steps).await?;
+    let (missing, _) = executor.finish();
     let series = match value {
-        log_metric::MetricValue::Scalar(number) => return Ok(QueryValue::Scalar(vec![number; grid.steps()])),
+        log_metric::MetricValue::Scalar(number) => {
+            return RuleValue::new(QueryValue::Scalar(vec![number; grid.steps()]), &missing);
+        }
         log_metric::MetricValue::Series(series) => series,
     };
 
@@ -112,7 +127,7 @@ pub async fn evaluate_logql(
         let pairs = series.labels.iter().map(|(name, value)| (name.as_str(), value.as_str()));
         SeriesColumn { labels: Labels::from_pairs(pairs), drop_name: false, floats, histograms: Vec::new() }
     };
-    Ok(QueryValue::Vector(series.into_iter().map(to_column).collect()))
+    RuleValue::new(QueryValue::Vector(series.into_iter().map(to_column).collect()), &missing)
 }
 
 /// Evaluates a TraceQL metric query. Each point covers the spans of the step that ends at its timestamp, even
@@ -123,10 +138,10 @@ pub async fn evaluate_logql(
 #[tricord_runtime::boxed_future]
 pub async fn evaluate_traceql(
     engine: &Engine,
-    tenants: &[Tenant],
+    context: QueryContext,
     text: &str,
     grid: EvalGrid,
-) -> Result<QueryValue, Error> {
+) -> Result<RuleValue, Error> {
     let query = tricord_traceql::parse(text).map_err(|error| Error::BadData(error.to_string()))?;
     let hints = MetricHints::from_query(&query);
     let Body::Series(series) = query.body else {
@@ -140,7 +155,7 @@ pub async fn evaluate_traceql(
         grid.step_ms.max(1).saturating_mul(NANOS_PER_MS),
         grid.steps(),
     );
-    let executor = TraceQueryExecutor::start(engine, create_context(engine, tenants)?).await?;
+    let executor = TraceQueryExecutor::start(engine, context.with_result_cache(true)).await?;
 
     let to_column = |time_series: trace_metric::TimeSeries| {
         let values: Vec<String> =
@@ -153,5 +168,5 @@ pub async fn evaluate_traceql(
     };
 
     let result = executor.evaluate_with_hints(&series, steps, Some(0), hints).await?;
-    Ok(QueryValue::Vector(result.items.into_iter().map(to_column).collect()))
+    RuleValue::new(QueryValue::Vector(result.items.into_iter().map(to_column).collect()), &result.missing)
 }

@@ -2,10 +2,13 @@
 
 use std::sync::Arc;
 
+use tricord_fragment::changes::{ChangeProbe, ChangeSummary, ShardPositions};
 use tricord_fragment::{FragmentBody, LabelQuery};
-use tricord_model::{Labels, SeriesPoints};
+use tricord_model::{Labels, SeriesPoints, Signal, TagMapping};
+use tricord_routing::CHANGE_PROBE_FORMAT_LEVEL;
 use tricord_runtime::now_ms;
 
+use crate::catalog::CatalogQuery;
 use crate::context::QueryContext;
 use crate::engine::Engine;
 use crate::error::{Error, too_many_samples};
@@ -14,8 +17,9 @@ use crate::limits::TenantQueryLimits;
 use crate::merge::lists;
 use crate::resources::QueryResources;
 use crate::scatter::{ReplicaSelection, ShardSelection};
+use crate::step_reuse::probe_changes;
 use crate::tags::mentions::TagMentions;
-use crate::tags::reject_tags;
+use crate::tags::{QueryTags, reject_tags};
 use crate::tenant_fanout::fetch;
 use crate::tenants::TenantSet;
 
@@ -30,6 +34,8 @@ pub struct SeriesReader {
     /// The permit, and the memory that the caller reserves for its response. If the caller releases the
     /// permit, the next read waits for a new one.
     pub resources: QueryResources,
+    /// The longest downsampling interval in the time ranges of the reads so far, or 0 if all data was raw.
+    pub resolution_ms: i64,
 }
 
 impl SeriesReader {
@@ -47,6 +53,7 @@ impl SeriesReader {
             remaining_samples: limits.limits.max_samples,
             federation: None,
             resources,
+            resolution_ms: 0,
         })
     }
 
@@ -96,24 +103,31 @@ impl SeriesReader {
             self.remaining_samples.checked_sub(samples).ok_or_else(|| too_many_samples(max_samples))?;
 
         let partials = scattered.partials;
+        let mut resolution_ms = self.resolution_ms;
         let merged = tricord_runtime::blocking(move || match labels_only {
             true => {
                 let series = lists::merge_series(partials, 0)?.items;
-                Ok::<_, Error>(series.into_iter().map(|labels| (labels, SeriesPoints::default())).collect())
+                let series: Vec<_> =
+                    series.into_iter().map(|labels| (labels, SeriesPoints::default())).collect();
+                Ok::<_, Error>((series, resolution_ms))
             }
             false => {
                 let mut series = lists::merge_raw_samples(partials)?;
                 // Downsampled series include samples next to the range.
                 series.retain_mut(|(_, points)| {
-                    if points.downsampling.is_some() {
+                    if let Some(info) = &points.downsampling {
+                        resolution_ms = resolution_ms.max(info.max_interval_ms(start_ms, end_ms));
                         points.retain_range(start_ms, end_ms);
                     }
                     !points.is_empty()
                 });
-                Ok(series)
+                Ok((series, resolution_ms))
             }
         });
-        Ok((merged.await?, scattered.resources))
+
+        let (series, resolution_ms) = merged.await?;
+        self.resolution_ms = resolution_ms;
+        Ok((series, scattered.resources))
     }
 
     /// Returns a context whose timeout starts now.
@@ -123,4 +137,37 @@ impl SeriesReader {
         context.federation.clone_from(&self.federation);
         context
     }
+}
+
+/// Returns how far back any metric of the tenant has changed after the positions `since`, or `None` unless every shard
+/// responds.
+pub async fn probe_metric_changes(
+    engine: &Engine,
+    context: &QueryContext,
+    since: ShardPositions,
+) -> Option<ChangeSummary> {
+    if engine.scatter().cluster().map().format_level < CHANGE_PROBE_FORMAT_LEVEL {
+        return None;
+    }
+    probe_changes(engine, context, ShardSelection::All, ChangeProbe { signal: Signal::Metrics, since }).await
+}
+
+/// Resolves the tags among the label `names` for the series in `range`, so that the caller can apply them to the series
+/// that it reads. Returns the mapping, or `None` if no name is a tag, and the reservation of its memory.
+///
+/// # Errors
+/// Fails if the tag tables or the resource catalog cannot be read.
+#[tricord_runtime::boxed_future]
+pub async fn resolve_series_tags(
+    engine: &Engine,
+    context: &QueryContext,
+    names: &[String],
+    range: CatalogQuery,
+) -> Result<(Option<Arc<TagMapping>>, QueryResources), Error> {
+    let mut mentions = TagMentions::default();
+    names.iter().for_each(|name| mentions.add(name));
+
+    let tags = QueryTags::resolve(engine, context, Signal::Metrics, &mentions, range).await?;
+    context.check_missing(tags.missing)?;
+    Ok((tags.mapping, tags.resources))
 }

@@ -17,6 +17,7 @@ pub mod table;
 #[cfg(test)]
 mod tests;
 pub(crate) mod traceql;
+mod workloads;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -26,7 +27,7 @@ use tricord_model::{
     DeletionSpec, Matcher, Signal, TAG_PREFIX, TagMapping, Tenant, selected_tag_info_metric, tag_info_metric,
 };
 
-use crate::catalog::{CatalogQuery, fetch_resources};
+use crate::catalog::{CatalogQuery, fetch_last_known_resources};
 use crate::context::QueryContext;
 use crate::engine::Engine;
 use crate::error::Error;
@@ -34,10 +35,14 @@ use crate::resources::QueryResources;
 use crate::scatter::MissingShard;
 use crate::tenants::TenantSet;
 use info_metric::InfoMetric;
-use mapping::{TagColumn, build_mapping, estimate_timeline_bytes};
+use mapping::{TagColumn, build_mapping, estimate_timeline_bytes, has_rows};
 use mentions::TagMentions;
 use table::{TagTable, load_tables};
 
+/// The end of the warning about data without tags that had a service before a pause. The data may have a new owner, and
+/// the query may not select it.
+pub const LOST_TAGS_WARNING: &str =
+    "resumed after a pause of days, and has no tags until spans or target_info name its service again";
 /// The latest time in milliseconds that fits in a nanosecond timestamp.
 const MAX_TIME_MS: i64 = i64::MAX / 1_000_000;
 
@@ -100,21 +105,34 @@ impl QueryTags {
         let start_ms = range.start_ms.clamp(0, MAX_TIME_MS);
         let range = CatalogQuery { start_ms, end_ms: range.end_ms.clamp(start_ms, MAX_TIME_MS) };
         let local_context = context.clone().without_federation();
-        let catalog = fetch_resources(engine, &local_context, range).await?;
+        let (catalog, resumed) = fetch_last_known_resources(engine, &local_context, range, signal).await?;
         let mut entries = catalog.value;
         let missing = catalog.missing;
         let mut resources = catalog.resources;
 
         let budget = engine.memory().clone();
         let join = move || -> Result<Self, Error> {
+            let workloads =
+                if signal == Signal::Metrics { workloads::list_workloads(&entries) } else { Vec::new() };
             entries.retain(|entry| entry.signal == signal);
+
+            let mut resumed_entries = entries.iter().filter(|entry| resumed.contains(&entry.labels));
+            if let Some(entry) = resumed_entries.find(|entry| !has_rows(&columns, &entry.resource, range)) {
+                local_context.warn(format!("data such as {} {LOST_TAGS_WARNING}", entry.labels));
+            }
+
             let estimate = |columns: &[TagColumn]| estimate_timeline_bytes(&entries, columns, range);
             let info_bytes: u64 = tables.iter().map(|table| estimate(&TagColumn::list(table))).sum();
+            let workload_bytes = estimate_timeline_bytes(&workloads, &columns, range);
             let mut memory = QueryResources::default();
-            memory.resize(estimate(&columns) + info_bytes, &budget)?;
+            memory.resize(estimate(&columns) + info_bytes + workload_bytes, &budget)?;
             resources.join(memory);
 
-            let mapping = (!columns.is_empty()).then(|| Arc::new(build_mapping(&entries, &columns, range)));
+            let mapping = (!columns.is_empty()).then(|| {
+                let mut mapping = build_mapping(&entries, &columns, range);
+                workloads::add_workloads(&mut mapping, &workloads, &columns, range);
+                Arc::new(mapping)
+            });
             let info_metrics = tables.iter().map(|table| InfoMetric::new(table, &entries, range)).collect();
             Ok(Self { mapping, info_metrics, missing, resources })
         };

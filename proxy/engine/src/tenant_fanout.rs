@@ -18,7 +18,9 @@ use crate::error::Error;
 use crate::federation::is_federated;
 use crate::merge::virtual_label::{add_label, join_traces};
 use crate::plan::target::ScrapeTarget;
-use crate::plan::virtual_label::{LabeledSource, Labeling, SourceFragment, TENANT_LABEL, rewrite_fragment};
+use crate::plan::virtual_label::{
+    LabeledSource, Labeling, SourceFragment, TENANT_LABEL, needs_whole_traces, rewrite_fragment,
+};
 use crate::resources::MAX_INLINE_MERGE_BYTES;
 use crate::scatter::{CallReport, ReplicaSelection, ScatterJob, ScatterResult, ShardSelection};
 
@@ -92,11 +94,25 @@ impl TenantFanout<'_> {
                 });
             }
         }
+        if runs.len() > 1 {
+            self.warn_about_split_traces(&body, "tenant");
+        }
+
         let combined = combine_results(try_join_all(runs).await?, &body);
         if matches!(body, FragmentBody::Promql(_) | FragmentBody::Raw(_)) {
             check_node_limits(&combined.calls, self.context.limits)?;
         }
         Ok(combined)
+    }
+
+    /// Warns if `body` needs whole traces. `source` is the noun for the sources that each have a part of them.
+    fn warn_about_split_traces(&self, body: &FragmentBody, source: &str) {
+        if needs_whole_traces(body) {
+            self.context.warn(format!(
+                "each {source} evaluates structural operators, spanset aggregates and trace-level conditions on its \
+                 own part of a trace, so the result can be wrong for traces that cross {source}s"
+            ));
+        }
     }
 
     /// The future is boxed so that the futures of all callers stay small, and within the compiler's recursion

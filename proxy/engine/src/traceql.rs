@@ -5,7 +5,8 @@ mod incremental_search;
 mod stored_message;
 
 pub use executor::{
-    LoadedTrace, MetricHints, PartialList, SERVICE_NAME, TraceQueryExecutor, TraceSearchRequest,
+    LoadedTrace, MetricHints, PartialList, SAMPLING_NOTICE, SERVICE_NAME, TraceQueryExecutor,
+    TraceSearchRequest,
 };
 pub use incremental_search::IncrementalSearch;
 pub use stored_message::decode;

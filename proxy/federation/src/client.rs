@@ -106,7 +106,7 @@ impl RemoteMember {
         let call = async {
             match self.backend {
                 None => native::execute(&self.transport, &request, timeout).await,
-                Some(options) => foreign::execute(&self.transport, options, &request).await,
+                Some(options) => foreign::execute(&self.transport, options, &request, timeout).await,
             }
         };
         let mut result = tokio::time::timeout(timeout, call).await.unwrap_or_else(|_| {

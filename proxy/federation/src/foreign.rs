@@ -1,7 +1,10 @@
 //! Runs a fragment on a Prometheus, Loki or Tempo member.
 
+use std::time::Duration;
+
 use http::Method;
 use parking_lot::Mutex;
+use tokio::time::{Instant, sleep_until};
 use tricord_foreign_backends::{
     BackendOptions, BackendRequest, BackendResponse, BackendResult, BackendTransport, Error as BackendError,
 };
@@ -20,7 +23,12 @@ const MAX_INLINE_BYTES: u64 = 256 << 10;
 struct FragmentTransport<'a> {
     transport: &'a MemberTransport,
     request: &'a MemberRequest,
-    usage: Mutex<TransportUsage>,
+    usage: &'a Mutex<TransportUsage>,
+    /// The position of the only address that this transport uses.
+    address: Option<usize>,
+    replicas: Vec<Self>,
+    /// After this time, the response of one replica suffices.
+    replica_deadline: Instant,
 }
 
 #[derive(Default)]
@@ -36,7 +44,7 @@ impl BackendTransport for FragmentTransport<'_> {
     async fn send(&self, request: BackendRequest) -> Result<BackendResponse, BackendError> {
         let BackendRequest { method, path, headers, body, max_response_bytes } = request;
         let body = (method != Method::GET).then_some(body);
-        let http_request = HttpRequest { path, headers, body, max_response_bytes };
+        let http_request = HttpRequest { path, headers, body, max_response_bytes, address: self.address };
         let result = self.transport.send(&self.request.tenant, http_request, &self.request.memory).await;
         let mut usage = self.usage.lock();
         match result {
@@ -53,16 +61,40 @@ impl BackendTransport for FragmentTransport<'_> {
             }
         }
     }
+
+    fn replicas(&self) -> Vec<&dyn BackendTransport> {
+        self.replicas.iter().map(|replica| replica as &dyn BackendTransport).collect()
+    }
+
+    async fn wait_for_slow_replicas(&self) {
+        sleep_until(self.replica_deadline).await;
+    }
 }
 
 pub(crate) async fn execute(
     transport: &MemberTransport,
     options: BackendOptions,
     request: &MemberRequest,
+    timeout: Duration,
 ) -> Result<MemberResponse, MemberError> {
-    let transport = FragmentTransport { transport, request, usage: Mutex::default() };
-    let result = tricord_foreign_backends::execute(&transport, options, &request.fragment).await;
-    let TransportUsage { received_bytes, mut resources, error } = transport.usage.into_inner();
+    let usage = Mutex::new(TransportUsage::default());
+    let mut failover = FragmentTransport {
+        transport,
+        request,
+        usage: &usage,
+        address: None,
+        replicas: Vec::new(),
+        replica_deadline: Instant::now() + timeout / 2,
+    };
+    if transport.address_count() > 1 {
+        for position in 0..transport.address_count() {
+            let replica = FragmentTransport { address: Some(position), replicas: Vec::new(), ..failover };
+            failover.replicas.push(replica);
+        }
+    }
+
+    let result = tricord_foreign_backends::execute(&failover, options, &request.fragment).await;
+    let TransportUsage { received_bytes, mut resources, error } = std::mem::take(&mut *usage.lock());
     let BackendResult { mut partials, warnings, is_incomplete } = match result {
         Ok(result) => result,
         Err(BackendError::Unavailable(reason)) => return Err(MemberError::Unavailable(reason)),
@@ -82,6 +114,7 @@ pub(crate) async fn execute(
         missing: Vec::new(),
         is_incomplete,
         warnings,
+        omitted_members: Vec::new(),
         resources,
     })
 }

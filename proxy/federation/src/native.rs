@@ -40,12 +40,14 @@ pub(crate) async fn execute(
         headers,
         body: Some(request.fragment.encode().map_err(Error::from)?.into()),
         max_response_bytes: request.fragment.limits.max_bytes.saturating_add(MAX_SUMMARY_BYTES),
+        address: None,
     };
     let response = transport.send(&request.tenant, http_request, &request.memory).await?;
     if response.status != StatusCode::OK {
         return Err(classify_failure(&response));
     }
-    let EncodedResponse { partials, missing, calls } = split_response(&response.body).map_err(malformed)?;
+    let EncodedResponse { partials, missing, calls, omitted_members, warnings } =
+        split_response(&response.body).map_err(malformed)?;
     let sizes: Vec<u64> = partials.iter().map(|partial| Partial::decompressed_len(partial)).collect();
     let total_bytes = sizes.iter().copied().fold(0, u64::saturating_add);
     let mut reservation = GrowingReservation::new(&request.memory);
@@ -59,7 +61,15 @@ pub(crate) async fn execute(
         partials.iter().zip(sizes).map(|(partial, size)| estimate_partial_bytes(partial, size)).sum();
     let mut resources = reservation.into_resources();
     resources.resize(decoded_bytes, &request.memory)?;
-    Ok(MemberResponse { partials, calls, missing, resources, ..MemberResponse::default() })
+    Ok(MemberResponse {
+        partials,
+        calls,
+        missing,
+        is_incomplete: false,
+        warnings,
+        omitted_members,
+        resources,
+    })
 }
 
 fn malformed(error: impl std::fmt::Display) -> MemberError {

@@ -26,6 +26,10 @@ struct ResponseSummary {
     partials: usize,
     missing: Vec<(MissingReason, ShardId)>,
     calls: Vec<CallReport>,
+    #[serde(default)]
+    omitted_members: Vec<String>,
+    #[serde(default)]
+    warnings: Vec<String>,
 }
 
 /// A response whose partials are still encoded.
@@ -37,6 +41,10 @@ pub struct EncodedResponse {
     pub missing: Vec<MissingShard>,
     /// The member's calls to its data nodes.
     pub calls: Vec<CallReport>,
+    /// See [`MemberResponse::omitted_members`].
+    pub omitted_members: Vec<String>,
+    /// The member's warnings for the client.
+    pub warnings: Vec<String>,
 }
 
 /// Encodes the body of a response.
@@ -48,6 +56,8 @@ pub fn encode_response(response: &MemberResponse) -> Result<Vec<u8>, Error> {
         partials: response.partials.len(),
         missing: response.missing.iter().map(|missing| (missing.reason, missing.shard)).collect(),
         calls: response.calls.clone(),
+        omitted_members: response.omitted_members.clone(),
+        warnings: response.warnings.clone(),
     };
     let mut body = vec![RESPONSE_VERSION];
     let mut out = Writer::new(&mut body);
@@ -78,7 +88,13 @@ pub fn split_response(body: &Bytes) -> Result<EncodedResponse, CodecError> {
     }
     let missing =
         summary.missing.into_iter().map(|(reason, shard)| MissingShard { reason, shard, cluster: None });
-    Ok(EncodedResponse { partials, missing: missing.collect(), calls: summary.calls })
+    Ok(EncodedResponse {
+        partials,
+        missing: missing.collect(),
+        calls: summary.calls,
+        omitted_members: summary.omitted_members,
+        warnings: summary.warnings,
+    })
 }
 
 #[cfg(test)]

@@ -24,6 +24,8 @@ pub(crate) struct HttpRequest {
     /// The body of a POST request, or `None` for a GET request.
     pub(crate) body: Option<Bytes>,
     pub(crate) max_response_bytes: u64,
+    /// The position of the only address to try. If it is `None`, the request fails over.
+    pub(crate) address: Option<usize>,
 }
 
 pub(crate) struct HttpResponse {
@@ -73,6 +75,10 @@ impl MemberTransport {
         self.endpoints.iter().any(|endpoint| endpoint.health() == Health::Healthy)
     }
 
+    pub(crate) fn address_count(&self) -> usize {
+        self.endpoints.len()
+    }
+
     /// Checks all addresses early.
     pub(crate) fn request_probes(&self) {
         self.endpoints.iter().for_each(|endpoint| endpoint.request_probe());
@@ -88,7 +94,7 @@ impl MemberTransport {
     ) -> Result<HttpResponse, MemberError> {
         request.headers.extend(tenant_headers(tenant));
         let (mut server_error, mut failures) = (None, Vec::new());
-        for endpoint in self.endpoints_by_health() {
+        for endpoint in self.endpoints_by_health(request.address) {
             let result = tokio::select! {
                 biased;
                 () = endpoint.wait_until_unresponsive() => {
@@ -108,7 +114,11 @@ impl MemberTransport {
         server_error.ok_or_else(|| MemberError::Unavailable(failures.join("; ")))
     }
 
-    fn endpoints_by_health(&self) -> Vec<Arc<Endpoint>> {
+    fn endpoints_by_health(&self, address: Option<usize>) -> Vec<Arc<Endpoint>> {
+        if let Some(position) = address {
+            return self.endpoints.get(position).cloned().into_iter().collect();
+        }
+
         let mut endpoints = self.endpoints.clone();
         // The health can change during the sort, so it is read only once.
         endpoints.sort_by_cached_key(|endpoint| endpoint.health());

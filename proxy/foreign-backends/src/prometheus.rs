@@ -1,11 +1,13 @@
 //! Runs metric fragments on a server with the Prometheus HTTP API.
 //!
-//! A PromQL fragment is pushed down if possible. Otherwise it is evaluated here, from raw samples.
+//! A PromQL fragment is pushed down if possible. Otherwise it is evaluated here, from raw samples. The gaps of
+//! replicas can be filled only in raw samples.
 
 mod evaluation;
 mod lookups;
 mod params;
 mod pushdown;
+mod replicas;
 mod samples;
 
 use std::sync::Arc;
@@ -16,7 +18,8 @@ use tricord_model::TagMapping;
 use crate::error::Error;
 use crate::session::BackendSession;
 use evaluation::PreparedFragment;
-use samples::{SampleReader, Selection};
+use replicas::ReplicaReader;
+use samples::Selection;
 
 pub(crate) async fn execute(
     session: &mut BackendSession<'_>,
@@ -47,14 +50,32 @@ async fn run_promql(
     pushdown: bool,
 ) -> Result<Partial, Error> {
     let prepared = Arc::new(PreparedFragment::new(fragment, tags.cloned(), &session.limits)?);
-    let pushed = if pushdown { pushdown::try_execute(session, &prepared).await? } else { None };
-    let mut partial = match pushed {
-        Some(partial) => partial,
-        None => evaluation::evaluate_from_samples(session, &prepared).await?,
-    };
+    let mut partial = evaluate(session, &prepared, pushdown).await?;
     if let (PartialBody::Columns(columns), 1..) = (&mut partial.body, fragment.series_limit) {
         columns.truncate(usize::try_from(fragment.series_limit).unwrap_or(usize::MAX));
     }
+    Ok(partial)
+}
+
+async fn evaluate(
+    session: &mut BackendSession<'_>,
+    prepared: &Arc<PreparedFragment>,
+    pushdown: bool,
+) -> Result<Partial, Error> {
+    let has_replicas = session.has_replicas();
+    if pushdown
+        && !has_replicas
+        && let Some(partial) = pushdown::try_execute(session, prepared).await?
+    {
+        return Ok(partial);
+    }
+
+    let error = match evaluation::evaluate_from_samples(session, prepared).await {
+        Err(error @ (Error::Rejected(_) | Error::Unsupported(_))) if pushdown && has_replicas => error,
+        result => return result,
+    };
+    let Some(partial) = pushdown::try_execute(session, prepared).await? else { return Err(error) };
+    session.warn(&format!("only one replica was read, so the data can have gaps: {error}"));
     Ok(partial)
 }
 
@@ -63,12 +84,12 @@ async fn read_raw(session: &mut BackendSession<'_>, query: &LabelQuery) -> Resul
         return Err(Error::invalid_fragment("raw samples need exactly one set of matchers"));
     };
     let selection = Selection { matchers: matchers.clone(), range_ms: query.start_ms..=query.end_ms };
-    let mut reader = SampleReader::default();
-    let series = reader.read(session, &selection).await?;
+    let series = ReplicaReader::default().read(session, &selection).await?;
+    let samples = series.iter().map(|(_, points)| points.len() as u64).sum();
     let stats = FragmentStats {
         series: series.len() as u64,
-        samples: reader.samples,
-        peak_samples: reader.samples,
+        samples,
+        peak_samples: samples,
         ..FragmentStats::default()
     };
     Ok(Partial { stats, ..Partial::new(PartialBody::Raw(series)) })

@@ -1,8 +1,11 @@
 //! The state that the requests for one fragment share: the transport, the limits and the warnings.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use futures::StreamExt;
+use futures::future::{BoxFuture, Either, select};
+use futures::stream::FuturesUnordered;
 use http::StatusCode;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -29,6 +32,17 @@ pub(crate) struct BackendSession<'a> {
     pub(crate) received_bytes: u64,
     pub(crate) warnings: BTreeSet<String>,
     pub(crate) is_incomplete: bool,
+    /// The position among the member's replicas, if the session reads only one of them.
+    position: usize,
+}
+
+/// The result of a read from one replica, with the final state of its session.
+pub(crate) struct ReplicaRead<T> {
+    result: Result<T, Error>,
+    position: usize,
+    received_bytes: u64,
+    warnings: BTreeSet<String>,
+    is_incomplete: bool,
 }
 
 impl<'a> BackendSession<'a> {
@@ -40,7 +54,85 @@ impl<'a> BackendSession<'a> {
             received_bytes: 0,
             warnings: BTreeSet::new(),
             is_incomplete: false,
+            position: 0,
         }
+    }
+
+    pub(crate) fn has_replicas(&self) -> bool {
+        !self.transport.replicas().is_empty()
+    }
+
+    /// Returns a session for each address of the member.
+    pub(crate) fn replica_sessions(&self) -> Vec<Self> {
+        let mut transports = self.transport.replicas();
+        if transports.is_empty() {
+            transports.push(self.transport);
+        }
+
+        let mut sessions = Vec::new();
+        for (position, transport) in transports.into_iter().enumerate() {
+            let warnings = BTreeSet::new();
+            sessions.push(Self {
+                transport,
+                position,
+                warnings,
+                received_bytes: 0,
+                is_incomplete: false,
+                ..*self
+            });
+        }
+        sessions
+    }
+
+    /// Ends one of the [`Self::replica_sessions`].
+    pub(crate) fn finish_read<T>(self, result: Result<T, Error>) -> ReplicaRead<T> {
+        let Self { position, received_bytes, warnings, is_incomplete, .. } = self;
+        ReplicaRead { result, position, received_bytes, warnings, is_incomplete }
+    }
+
+    /// Returns the results of the replicas that respond, in the configured order. Fails if none does.
+    pub(crate) async fn gather<T>(
+        &mut self,
+        reads: Vec<BoxFuture<'_, ReplicaRead<T>>>,
+    ) -> Result<Vec<T>, Error> {
+        let count = reads.len();
+        let mut reads = FuturesUnordered::from_iter(reads);
+        let mut results = BTreeMap::new();
+        let mut failures = Vec::new();
+        let mut is_incomplete = true;
+        loop {
+            let read = match results.is_empty() {
+                true => reads.next().await,
+                false => match select(reads.next(), self.transport.wait_for_slow_replicas()).await {
+                    Either::Left((read, _)) => read,
+                    Either::Right(_) => None,
+                },
+            };
+            let Some(read) = read else { break };
+
+            self.received_bytes += read.received_bytes;
+            read.warnings.iter().for_each(|warning| self.warn(warning));
+            match read.result {
+                Ok(result) => {
+                    results.insert(read.position, result);
+                    is_incomplete &= read.is_incomplete;
+                }
+                Err(Error::Unavailable(reason)) => failures.push(reason),
+                Err(error) => return Err(error),
+            }
+        }
+
+        if results.is_empty() {
+            return Err(Error::Unavailable(failures.join("; ")));
+        }
+        if results.len() < count {
+            self.warn(&format!(
+                "only {} of {count} replicas responded, so the data can have gaps",
+                results.len()
+            ));
+        }
+        self.is_incomplete |= is_incomplete;
+        Ok(results.into_values().collect())
     }
 
     /// Returns the response to a request, with any status.
@@ -82,6 +174,16 @@ impl<'a> BackendSession<'a> {
     ) -> Result<T, Error> {
         let response = self.send(request).await?;
         self.parse_json(response).await
+    }
+
+    /// Fetches a status page. Returns the default if the server does not have it.
+    pub(crate) async fn fetch_status<T: DeserializeOwned + Default>(
+        &mut self,
+        path: &str,
+    ) -> Result<T, Error> {
+        let response = self.send(ApiRequest::get(path)).await?;
+        let body = response.body.get(..MAX_INLINE_BYTES as usize).unwrap_or(&response.body[..]);
+        Ok(serde_json::from_slice(body).unwrap_or_default())
     }
 
     /// Runs work whose cost depends on the size of the responses, without stalling the async runtime.
@@ -142,6 +244,12 @@ fn check_limit(value: u64, limit: u64, unit: &str, setting: &str) -> Result<(), 
         "the result of one member has more than {limit} {unit}; narrow the query or raise the \
          proxy's {setting}"
     )))
+}
+
+/// Returns the major and minor number of a version such as `v2.43.0`.
+pub(crate) fn parse_version(text: &str) -> Option<(u32, u32)> {
+    let mut numbers = text.trim_start_matches('v').split('.').map(|number| number.parse::<u32>().ok());
+    Some((numbers.next()??, numbers.next().flatten().unwrap_or(0)))
 }
 
 /// Serde quotes unexpected strings, which can be as long as the response.

@@ -11,6 +11,7 @@ use std::ops::Range;
 
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use tricord_fragment::trace::{SpanField, TraceqlValues};
 use tricord_fragment::{FragmentBody, Partial};
 use tricord_model::HumanDuration;
 use tricord_model::time_units::NANOS_PER_MS;
@@ -18,19 +19,18 @@ use tricord_model::time_units::NANOS_PER_MS;
 use crate::backend_limits::RangeSplitter;
 use crate::error::Error;
 use crate::request::ApiRequest;
-use crate::session::BackendSession;
+use crate::session::{BackendSession, parse_version};
 
 const NANOS_PER_SECOND: u64 = 1_000_000_000;
+/// Tempo's default for `max_bytes_per_tag_values_query`. A smaller response cannot have reached it.
+const DEFAULT_MAX_LIST_BYTES: u64 = 1_000_000;
 
 pub(crate) async fn execute(
     session: &mut BackendSession<'_>,
     body: &FragmentBody,
     query_end_cutoff: Option<HumanDuration>,
 ) -> Result<Option<Partial>, Error> {
-    let has_cutoff = matches!(
-        body,
-        FragmentBody::Traceql(_) | FragmentBody::TraceSearch(_) | FragmentBody::TraceqlSeries(_)
-    );
+    let has_cutoff = !matches!(body, FragmentBody::TraceById(_));
     let cutoff = match query_end_cutoff {
         None if has_cutoff => EndCutoff::detect(session).await?,
         configured => EndCutoff(configured.unwrap_or_default()),
@@ -47,7 +47,44 @@ pub(crate) async fn execute(
         }
         _ => return Ok(None),
     };
+    warn_about_differences(session, body, cutoff);
     Ok(Some(partial))
+}
+
+/// Reports how Tempo's result for `body` can differ from that of a Tricord member.
+fn warn_about_differences(session: &mut BackendSession<'_>, body: &FragmentBody, cutoff: EndCutoff) {
+    match body {
+        FragmentBody::TraceqlValues(TraceqlValues { end_ns, .. })
+        | FragmentBody::Operations { end_ns, .. } => {
+            // A list is useful without the newest spans, so it does not count as incomplete.
+            if cutoff.limit_ns(session.now_ms, to_end_ns(*end_ns)).is_some() {
+                session.warn(&cutoff.warning());
+            }
+            if session.received_bytes >= DEFAULT_MAX_LIST_BYTES {
+                session.warn(tags::TRUNCATION_WARNING);
+            }
+        }
+        FragmentBody::TraceSearch(query)
+            if query.conditions.iter().any(|condition| matches!(condition.field, SpanField::Anywhere(_))) =>
+        {
+            session.warn("Tempo does not search the attributes of events and links for tags");
+        }
+        FragmentBody::TraceqlSeries(series) => {
+            let Ok(query) = tricord_traceql::parse(&series.query) else { return };
+            if query.is_by_end() {
+                session.warn("Tempo selects spans by their start, so a long span can be missed");
+            }
+            if query.is_precise() {
+                session.warn("Tempo ignores the hint precise, and uses power-of-two buckets");
+            }
+        }
+        _ => {}
+    }
+}
+
+/// Converts the end of a search, which is unbounded if it is 0.
+fn to_end_ns(end_ns: u64) -> i64 {
+    i64::try_from(end_ns).ok().filter(|end_ns| *end_ns > 0).unwrap_or(i64::MAX)
 }
 
 /// Tempo's `query_end_cutoff`: the most recent period, which it removes from a request without reporting so.
@@ -62,24 +99,25 @@ impl EndCutoff {
             version: String,
         }
 
-        let response = session.send(ApiRequest::get("/api/status/buildinfo")).await?;
-        let BuildInfo { version } = serde_json::from_slice(&response.body).unwrap_or_default();
-        let major =
-            version.trim_start_matches('v').split('.').next().and_then(|major| major.parse::<u32>().ok());
-        Ok(Self(HumanDuration::from_secs(if major >= Some(3) { 30 } else { 0 })))
+        let info: BuildInfo = session.fetch_status("/api/status/buildinfo").await?;
+        Ok(Self(HumanDuration::from_secs(if parse_version(&info.version) >= Some((3, 0)) { 30 } else { 0 })))
     }
 
     /// Returns how far Tempo reads a range that ends at `end_ns`. If that is less, marks the result as incomplete.
     fn clamp_end_ns(self, session: &mut BackendSession<'_>, end_ns: i64) -> i64 {
-        let Self(cutoff) = self;
-        let cutoff_ns =
-            session.now_ms.saturating_sub_unsigned(cutoff.as_millis()).saturating_mul(NANOS_PER_MS);
-        if cutoff.is_zero() || end_ns <= cutoff_ns {
-            return end_ns;
-        }
+        let Some(limit_ns) = self.limit_ns(session.now_ms, end_ns) else { return end_ns };
+        session.mark_incomplete(&self.warning());
+        limit_ns
+    }
 
-        session.mark_incomplete(&format!("Tempo omits the spans of the last {cutoff} (query_end_cutoff)"));
-        cutoff_ns
+    /// Returns the time at which Tempo stops reading, if that is before `end_ns`.
+    fn limit_ns(self, now_ms: i64, end_ns: i64) -> Option<i64> {
+        let limit_ns = now_ms.saturating_sub_unsigned(self.0.as_millis()).saturating_mul(NANOS_PER_MS);
+        (!self.0.is_zero() && end_ns > limit_ns).then_some(limit_ns)
+    }
+
+    fn warning(self) -> String {
+        format!("Tempo omits the spans of the last {} (query_end_cutoff)", self.0)
     }
 }
 
@@ -116,6 +154,10 @@ impl SearchRequests {
         session: &mut BackendSession<'_>,
     ) -> Result<Option<(u64, T)>, Error> {
         let (request, has_range) = (&self.request, self.has_range);
+        if !has_range {
+            session.warn("without a time range, Tempo searches only recent spans");
+        }
+
         let request = move |slice: Range<i64>| match has_range {
             true => request.clone().param("start", slice.start).param("end", slice.end),
             false => request.clone(),

@@ -195,7 +195,10 @@ async fn limits_that_splitting_cannot_meet_make_the_result_incomplete() {
         for text in ["maximum number of series (500) reached", "the query time range exceeds the limit"] {
             let result = FakeBackend::new(kind, move |_| (400, text.into())).run(body.clone()).await.unwrap();
             assert!(result.is_incomplete && result.partials.is_empty(), "{kind:?}: {result:?}");
-            assert_eq!(result.warnings, [text]);
+
+            let no_range = "without a time range, Tempo searches only recent spans";
+            let expected = if kind == BackendKind::Tempo { vec![text, no_range] } else { vec![text] };
+            assert_eq!(result.warnings, expected);
         }
     }
 }

@@ -42,4 +42,14 @@ pub trait BackendTransport: Send + Sync {
     /// # Errors
     /// [`Error::Unavailable`] if no address responds, or [`Error::Rejected`] if the response is too large.
     async fn send(&self, request: BackendRequest) -> Result<BackendResponse, Error>;
+
+    /// Returns a transport without failover for each address, or none if the member has only one address.
+    fn replicas(&self) -> Vec<&dyn BackendTransport> {
+        Vec::new()
+    }
+
+    /// Returns when a fragment must stop waiting for the other replicas of one that has responded.
+    async fn wait_for_slow_replicas(&self) {
+        std::future::pending::<()>().await;
+    }
 }

@@ -10,8 +10,8 @@ use tricord_api::types::erasure::ErasureReport;
 use tricord_api::types::incidents::Incident;
 use tricord_correlation::period::{MINUTE_MS, Period};
 use tricord_correlation::reader::count_lines_by_service;
-use tricord_correlation::{CorrelationSession, QueryLanguage, deletion};
-use tricord_model::{DeletionSpec, Tenant};
+use tricord_correlation::{CorrelationSession, QueryLanguage, deletion, snapshots};
+use tricord_model::{DeletionSpec, DeletionTarget, Tenant};
 use tricord_proxy_engine::erasure::TraceSelection;
 use tricord_proxy_engine::{Engine, Error, delete};
 use tricord_runtime::now_ms;
@@ -133,6 +133,23 @@ pub async fn erase_traces(
     let report = deletion::erase_traces(engine, tenant, selection, false).await?;
     store::redact(&new_session(engine, tenant), &ids).await?;
     Ok(report)
+}
+
+/// Repeats a recorded deletion after a restore. It succeeds if the target does not exist.
+///
+/// # Errors
+/// The errors of the original request.
+#[tricord_runtime::boxed_future]
+pub async fn repeat(engine: &Engine, tenant: &Tenant, target: &DeletionTarget) -> Result<(), Error> {
+    match target {
+        DeletionTarget::Records(spec) if spec.is_erasure() => {
+            let selection = TraceSelection::Ids(spec.erased_traces.clone());
+            erase_traces(engine, tenant, &selection, false).await.map(drop)
+        }
+        DeletionTarget::Records(spec) => delete_records(engine, tenant, spec).await.map(drop),
+        DeletionTarget::Snapshot(id) => snapshots::discard(engine, tenant, id).await,
+        DeletionTarget::Incident(id) => store::remove(&new_session(engine, tenant), id).await,
+    }
 }
 
 /// Deletes the quotes and automatic snapshots that have expired at `time_ms`. Reads hide those past the retention horizon

@@ -13,8 +13,8 @@ use crate::matching::{self, to_service};
 
 /// The default baseline would soon include an incident of this age.
 const MIN_FROZEN_AGE_S: i64 = 20 * 60;
-/// A problem is compared with the time before its onset for this long. Then it is the normal state.
-pub(crate) const MAX_BASELINE_AGE_S: i64 = 86_400;
+/// An outage of ingestion holds the baseline of all services for this long.
+const MAX_OUTAGE_AGE_S: i64 = 86_400;
 
 /// The baselines from before the problems that would otherwise become the normal state.
 #[derive(Default)]
@@ -32,14 +32,16 @@ impl FrozenBaselines {
             let is_drop = incident.cause.symptom == SILENCE_SYMPTOM && incident.severity < Severity::Critical;
             !is_drop
                 && (incident.opened_s..incident.resolved_s.unwrap_or(i64::MAX)).contains(&time_s)
-                && (MIN_FROZEN_AGE_S..MAX_BASELINE_AGE_S).contains(&(time_s - incident.onset_s))
+                && time_s - incident.onset_s >= MIN_FROZEN_AGE_S
         }));
 
         // The oldest incident of a service is last, so its baseline remains.
         lasting.sort_by_key(|incident| Reverse(incident.onset_s));
         let mut frozen = Self::default();
         for incident in lasting {
-            if incident.cause.kind == FindingKind::IngestionOutage {
+            if incident.cause.kind == FindingKind::IngestionOutage
+                && time_s - incident.onset_s < MAX_OUTAGE_AGE_S
+            {
                 frozen.of_tenant = Some(incident.baseline);
             } else if matching::is_analyzed(&incident.cause) {
                 let services = matching::involved_services(incident).into_iter().map(to_service);

@@ -1,12 +1,13 @@
 //! Incidents: one record for each problem that [inspection](crate::inspection) finds, from its onset to its resolution.
 //!
 //! Each incident is a document of the tenant, so it is replicated and backed up like telemetry, and any process can continue
-//! it. The [`tracker`] assigns findings to incidents, and [`context`] adds the alerts and changes of their services.
-//! [`profiles`] has their causes profiled, and [`preserve_evidence`] copies their data to snapshots. A document is written
-//! only if its incident has changed.
+//! it. The [`tracker`] assigns findings to incidents or to the [`overflow`], and [`context`] adds the alerts and changes of
+//! their services. [`profiles`] has their causes profiled, and [`preserve_evidence`] copies their data to snapshots. A document
+//! is written only if its incident has changed.
 
 mod context;
 mod markdown;
+mod overflow;
 mod profiles;
 mod snapshot;
 #[cfg(test)]
@@ -19,6 +20,7 @@ use tricord_api::types::causes::CausesReport;
 pub use tricord_api::types::incidents::{Incident, IncidentStatus};
 use tricord_api::types::incidents::{IncidentEventKind, IncidentNote};
 use tricord_api::types::inspection::FindingKind;
+use tricord_model::DeletionTarget;
 use tricord_proxy_engine::Error;
 
 use crate::inspection::{InspectionOutcome, InspectionRequest, run_checks};
@@ -60,7 +62,7 @@ pub enum IncidentEdit {
     Acknowledge,
     /// Makes the text of the note the assignee.
     Assign,
-    /// Resolves the incident. If the problem persists, the next inspection reopens it.
+    /// Resolves the incident. If the problem persists, the next inspection reopens it, unless its source has gone silent.
     Resolve,
     /// Resolves the incident, and prevents its repetition.
     MarkExpected,
@@ -123,6 +125,8 @@ pub async fn find(session: &CorrelationSession<'_>, id: &str) -> Result<Incident
 #[tricord_runtime::boxed_future]
 pub async fn delete(session: &CorrelationSession<'_>, id: &str) -> Result<Incident, Error> {
     let incident = find(session, id).await?;
+    // The record comes first, because a repeated request would no longer find the incident.
+    session.record_deletion(&DeletionTarget::Incident(id.to_owned())).await?;
     store::remove(session, id).await?;
     Ok(incident)
 }
@@ -205,7 +209,8 @@ pub async fn update(
     request: &InspectionRequest,
     known: Vec<Incident>,
 ) -> Result<Vec<Incident>, Error> {
-    let InspectionOutcome { report, pauses, lacks_requests } = run_checks(session, request, &known).await?;
+    let InspectionOutcome { report, pauses, lacks_requests, unconfirmed } =
+        run_checks(session, request, &known).await?;
     let time_s = report.window.end_ms / 1000;
 
     let gaps = InspectionGaps {
@@ -213,12 +218,11 @@ pub async fn update(
         lacks_requests,
         lacks_history: session.lacks_history(),
         conditions: &request.definitions.conditions,
+        unconfirmed: &unconfirmed,
     };
     let track = |incidents: &mut Vec<Incident>| {
         tracker::record_pauses(incidents, &pauses, time_s);
-        if let Some(warning) = tracker::track(incidents, &report, gaps) {
-            session.warn(warning);
-        }
+        tracker::track(incidents, &report, gaps);
     };
     let incidents = store::edit_if_changed(session, known, &track).await?;
 

@@ -8,13 +8,14 @@
 //! - [`harm`] explains those changes with [root cause analysis](tricord_correlation::causes), and [`severity`] rates them.
 //! - [`error_logs`] finds additional error lines and new error messages.
 //! - [`states`] finds entities that are down, restart repeatedly or have exhausted a resource.
-//! - [`conditions`] evaluates the known bad states of other systems.
+//! - [`conditions`] evaluates the known bad states of other systems, and [`heartbeats`] the runs of jobs.
 //! - [`pressure`] compares backlogs and waiting times with their history, and [`forecast`] extrapolates usage.
-//! - [`missing_data`] finds the sources that have stopped sending.
+//! - [`missing_data`] finds the sources and [`hosts`] that have stopped sending, whatever [`rule_results`] continue.
 //! - [SLOs](crate::slos) report their burn rates.
 //!
 //! Planned [`removals`], [`imports`] and disabled [`checks`] lower a finding to `info`. [`incidents`](crate::incidents)
-//! follows the findings over time, and [`pauses`] tells it where one problem ends and the next one starts.
+//! follows the findings over time. [`pauses`] tells it where one problem ends and the next one starts, and [`recovery`]
+//! which problems may continue unseen.
 
 mod abrupt;
 pub mod checks;
@@ -23,14 +24,19 @@ mod context;
 mod error_logs;
 mod forecast;
 mod harm;
+pub mod heartbeats;
 mod history;
+mod hosts;
 mod imports;
 mod indicator;
 mod metric_history;
 mod missing_data;
 mod pauses;
+mod presence;
 mod pressure;
+mod recovery;
 mod removals;
+mod rule_results;
 mod seasonal;
 mod severity;
 mod sources;
@@ -50,7 +56,7 @@ use tricord_proxy_engine::Error;
 use crate::{slos, store};
 use abrupt::BaselineLevels;
 use context::{InspectedResources, InspectionContext};
-pub(crate) use missing_data::is_total_outage;
+pub(crate) use missing_data::{is_silent_source, is_total_outage};
 pub(crate) use pauses::IncidentPause;
 
 const MAX_FINDINGS: usize = 1_000;
@@ -90,6 +96,8 @@ pub(crate) struct InspectionOutcome {
     pub(crate) pauses: Vec<IncidentPause>,
     /// Whether requests may be missing from the data although they were served.
     pub(crate) lacks_requests: bool,
+    /// The problems of incidents that were not found, although nothing shows that they have ended.
+    pub(crate) unconfirmed: Vec<Finding>,
 }
 
 /// Runs all checks.
@@ -102,10 +110,17 @@ pub async fn inspect(
     request: &InspectionRequest,
 ) -> Result<InspectionReport, Error> {
     let incidents = store::load(session).await?;
-    Ok(run_checks(session, request, &incidents).await?.report)
+    let mut report = run_checks(session, request, &incidents).await?.report;
+
+    let count = report.findings.len();
+    if count > MAX_FINDINGS {
+        session.warn(format!("listing only the {MAX_FINDINGS} most severe of {count} findings"));
+        report.findings.truncate(MAX_FINDINGS);
+    }
+    Ok(report)
 }
 
-/// Like [`inspect`], given the tenant's incidents.
+/// Like [`inspect`], given the tenant's incidents, and with all findings.
 #[tricord_runtime::boxed_future]
 pub(crate) async fn run_checks(
     session: &CorrelationSession<'_>,
@@ -127,6 +142,12 @@ pub(crate) async fn run_checks(
     let mut findings = harm::detect(&context, &levels, logs.changed).await?;
     findings.extend(missing.findings);
     findings.extend(logs.new_messages);
+
+    let jobs = heartbeats::load(&context).await?;
+    checked.extend((!jobs.is_empty()).then(|| count_of(jobs.len(), "heartbeat")));
+    findings.extend(
+        jobs.iter().filter_map(|(labels, job)| heartbeats::describe(labels, job, context.window.end_ms)),
+    );
 
     let rare_metrics: Vec<String>;
     if context.reader.has_metrics() {
@@ -150,14 +171,11 @@ pub(crate) async fn run_checks(
     findings.extend(burning);
 
     sort_and_deduplicate(&mut findings);
-    if findings.len() > MAX_FINDINGS {
-        session.warn(format!("listing only the {MAX_FINDINGS} most severe of {} findings", findings.len()));
-        findings.truncate(MAX_FINDINGS);
-    }
 
+    let unconfirmed = recovery::list_unconfirmed(&context, &findings).await?;
     let pauses = pauses::detect(&context, &levels, &findings);
     let report = InspectionReport { window: context.window, baseline: context.baseline, findings, checked };
-    Ok(InspectionOutcome { report, pauses, lacks_requests: missing.lacks_requests })
+    Ok(InspectionOutcome { report, pauses, lacks_requests: missing.lacks_requests, unconfirmed })
 }
 
 /// Lowers the severity of a finding, and appends a sentence with the reason.

@@ -21,7 +21,7 @@ use tricord_proxy_engine::Error;
 use tricord_proxy_engine::edit_lock::{ETag, Precondition, check_precondition};
 
 use counter::{EventCounter, EventCounts};
-pub use definition::{check_definition, parse_definition};
+pub use definition::{MAX_PERIOD_DAYS, check_definition, parse_definition};
 
 const DOCUMENT_KIND: &str = "slos";
 const MAX_SLOS: usize = 200;
@@ -119,7 +119,7 @@ async fn compute_status(
     let period = definition::period_until(definition, time_ms)?;
     let search = MissedRequestSearch { session, callers, is_upper_bound: false };
     let counter = EventCounter::new(search, name, definition, period).await?;
-    counter.warn_about_unknown_events();
+    let unknown_ms = counter.check_unknown_events(period).await?;
 
     let steps = load_history(&counter, period).await?;
     let burn_rates = burn_rate::measure(&counter, definition, period.end_ms, true).await?;
@@ -132,6 +132,11 @@ async fn compute_status(
         if share.abs() < BUDGET_EPSILON { 0.0 } else { share }
     };
 
+    // An outage in the unknown time would decide whether the objective is met.
+    let unknown_share = covered.map_or(0.0, |covered| unknown_ms as f64 / covered.duration_ms() as f64);
+    let is_undecided =
+        (0.0..unknown_share / definition::allowed_share(definition)).contains(&remaining(sum.bad));
+
     let mut used = 0.0;
     let history = steps.into_iter().map(|(step, EventCounts { total, bad })| {
         used += bad;
@@ -143,7 +148,7 @@ async fn compute_status(
         total: sum.total,
         covered,
         bad: sum.bad,
-        compliance: (sum.total > 0.0).then(|| 100.0 * (1.0 - sum.bad / sum.total)),
+        compliance: (sum.total > 0.0 && !is_undecided).then(|| 100.0 * (1.0 - sum.bad / sum.total)),
         budget_remaining: remaining(sum.bad),
         burn_rates,
         history: history.collect(),

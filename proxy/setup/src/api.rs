@@ -4,13 +4,15 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 
 use axum::extract::rejection::JsonRejection;
-use axum::extract::{Path, State};
+use axum::extract::{Path, Request, State};
 use axum::http::{HeaderMap, StatusCode, header};
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::Response;
 use axum::{Extension, Json, Router};
-use tricord_api::routes::setup as routes;
+use tricord_api::routes::{alertmanager, find as find_route, setup as routes};
 use tricord_api::types::setup::{SetupDefinition, SetupEntry, SetupList};
-use tricord_api::{ApiError, BindEndpoint, Envelope};
-use tricord_auth::{SetupRestriction, audit_detail};
+use tricord_api::{ApiError, BindEndpoint, Endpoint, Envelope};
+use tricord_auth::{RouteAccess, SetupRestriction, audit_detail};
 use tricord_metadata_client::{ETag, Error, ErrorKind, Precondition};
 use tricord_model::Tenant;
 use tricord_runtime::blocking;
@@ -24,8 +26,15 @@ use crate::section::{LoadedEntry, SectionRecord, SetupSection, to_yaml};
 const MAX_NAME_BYTES: usize = 64;
 const MAX_ENTRIES: usize = 500;
 
-/// Returns the routes for a process with a proxy.
-pub fn routes(receivers: Arc<StoredReceivers>, scrape_jobs: Arc<StoredScrapeJobs>) -> Router {
+/// Returns the routes for a process with a proxy. They include `notifier_routes`, whose requests then see the receivers that
+/// any proxy has stored.
+pub fn routes(
+    receivers: Arc<StoredReceivers>,
+    scrape_jobs: Arc<StoredScrapeJobs>,
+    notifier_routes: Router,
+) -> Router {
+    let notifier_routes =
+        notifier_routes.route_layer(from_fn_with_state(Arc::clone(&receivers), refresh_receivers));
     let receiver_routes = Router::new()
         .bind(&routes::LIST_RECEIVERS, list::<StoredReceivers>)
         .bind(&routes::PUT_RECEIVER, put::<StoredReceivers>)
@@ -36,7 +45,31 @@ pub fn routes(receivers: Arc<StoredReceivers>, scrape_jobs: Arc<StoredScrapeJobs
         .bind(&routes::PUT_SCRAPE_JOB, put::<StoredScrapeJobs>)
         .bind(&routes::DELETE_SCRAPE_JOB, delete::<StoredScrapeJobs>)
         .with_state(scrape_jobs);
-    receiver_routes.merge(job_routes)
+    receiver_routes.merge(job_routes).merge(notifier_routes)
+}
+
+async fn refresh_receivers(
+    State(receivers): State<Arc<StoredReceivers>>,
+    request: Request,
+    next: Next,
+) -> Response {
+    let route = find_route(request.method(), request.uri().path());
+    let is_route = |endpoint: &Endpoint| route.is_some_and(|route| std::ptr::eq(route, &endpoint.route));
+
+    // Links and health checks must not depend on the metadata group.
+    let is_link = route.is_some_and(|route| route.access == RouteAccess::Public);
+    let is_health_check = is_route(&alertmanager::HEALTHY) || is_route(&alertmanager::READY);
+    // Posted alerts are routed later, so they only need their tenant to have a configuration.
+    let posts_alerts = is_route(&alertmanager::POST_ALERTS);
+
+    if !is_link
+        && !is_health_check
+        && let Ok(tenant) = receivers.tenant(request.headers())
+        && !(posts_alerts && receivers.notifier.has_tenant(&tenant))
+    {
+        receivers.store().cluster.refresh_for_read(receivers.apply_change(&tenant)).await;
+    }
+    next.run(request).await
 }
 
 fn to_api_error(error: Error) -> ApiError {
@@ -62,8 +95,8 @@ async fn list<S: SetupSection>(
 
     let describe = |LoadedEntry { stored, etag, decrypted }| SetupEntry {
         name: decrypted.name,
+        settings: stored.all_settings(),
         kind: stored.kind,
-        settings: stored.settings,
         secrets: stored.secret_names,
         etag: etag.to_string(),
         error: decrypted.error,
@@ -72,7 +105,7 @@ async fn list<S: SetupSection>(
         tenant: tenant.to_string(),
         entries: loaded.into_iter().map(describe).collect(),
         kinds: S::KINDS.iter().map(EntryKind::describe).collect(),
-        read_only_reason: section.read_only_reason(&tenant).or(restriction.map(|Extension(reason)| reason.0)),
+        read_only_reason: restriction.map(|Extension(reason)| reason.0),
         export: to_yaml(&S::render(&exported)),
     };
     Ok(Envelope::new(list, Vec::new()))
@@ -91,9 +124,6 @@ impl<'a, S: SetupSection> EntryChange<'a, S> {
     async fn begin(section: &'a S, name: &'a str, headers: &HeaderMap) -> Result<Self, ApiError> {
         let tenant = section.tenant(headers)?;
         audit_detail("tenant", tenant.as_str());
-        if let Some(reason) = section.read_only_reason(&tenant) {
-            return Err(ApiError::new(StatusCode::CONFLICT, reason));
-        }
 
         let mut records = section.store().open::<S>(&tenant);
         records.refresh().await.map_err(to_api_error)?;

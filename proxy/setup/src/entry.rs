@@ -20,7 +20,10 @@ type FieldValues = BTreeMap<String, String>;
 #[serde(default)]
 pub(crate) struct StoredEntry {
     pub(crate) kind: String,
-    pub(crate) settings: FieldValues,
+    settings: FieldValues,
+    /// The settings with [`EntryField::is_extension`].
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    extensions: FieldValues,
     pub(crate) secret_names: Vec<String>,
     /// A JSON object with all secrets, encrypted. It is empty if there are none.
     encrypted_secrets: String,
@@ -51,10 +54,16 @@ impl StoredEntry {
         previous: Option<&Self>,
         keys: &SecretKeys,
     ) -> Result<Self, String> {
-        let settings = check_fields(kind, definition.settings, false)?;
+        let is_extension =
+            |name: &str| kind.fields.iter().any(|field| field.is_extension && field.name == name);
+        let (extensions, settings): (FieldValues, FieldValues) =
+            check_fields(kind, definition.settings, false)?
+                .into_iter()
+                .partition(|(name, _)| is_extension(name));
         let mut entry = Self {
             kind: kind.name.to_owned(),
             settings,
+            extensions,
             secret_names: Vec::new(),
             encrypted_secrets: String::new(),
         };
@@ -83,6 +92,11 @@ impl StoredEntry {
         Ok(entry)
     }
 
+    /// Returns the values that are not secret.
+    pub(crate) fn all_settings(&self) -> FieldValues {
+        self.settings.clone().into_iter().chain(self.extensions.clone()).collect()
+    }
+
     /// Returns the data that is authenticated with the secrets. Even a client that can write to the store directly therefore
     /// cannot have them sent to another address.
     fn encryption_context(&self, key: EntryKey<'_>, kind: &EntryKind) -> Vec<u8> {
@@ -103,7 +117,7 @@ impl StoredEntry {
 
         // The record may come from a newer release, or from a client that has written to the store directly.
         let checked = match self.kind == kind.name {
-            true => check_fields(kind, self.settings.clone(), false),
+            true => check_fields(kind, self.all_settings(), false),
             false => Err("its kind is unknown; upgrade this process".to_owned()),
         };
         match checked {
@@ -130,8 +144,7 @@ impl StoredEntry {
     /// Returns the entry with a reference to a file in place of each secret.
     pub(crate) fn for_export(&self, name: &str, kind: &'static EntryKind) -> DecryptedEntry {
         let reference = |secret: &String| (format!("{secret}_file"), format!("secrets/{name}.{secret}"));
-        let values =
-            self.settings.clone().into_iter().chain(self.secret_names.iter().map(reference)).collect();
+        let values = self.all_settings().into_iter().chain(self.secret_names.iter().map(reference)).collect();
         DecryptedEntry { name: name.to_owned(), kind, values, error: None }
     }
 }

@@ -19,10 +19,13 @@ pub(crate) struct EntryField {
     pub(crate) choices: &'static [&'static str],
     pub(crate) is_required: bool,
     pub(crate) is_secret: bool,
+    is_multiline: bool,
     /// Whether the value has URLs or `host:port` pairs that the server calls.
     pub(crate) is_address: bool,
     /// Whether the value affects where or how the secrets are sent.
     pub(crate) binds_secrets: bool,
+    /// Whether the setting is stored apart from the others, because release 0.3.0 disables an entry with an unknown one.
+    pub(crate) is_extension: bool,
 }
 
 impl EntryField {
@@ -34,8 +37,10 @@ impl EntryField {
             choices: &[],
             is_required: false,
             is_secret: false,
+            is_multiline: false,
             is_address: false,
             binds_secrets: false,
+            is_extension: false,
         }
     }
 
@@ -56,8 +61,16 @@ impl EntryField {
         Self { is_secret: true, ..self }
     }
 
+    pub(crate) const fn multiline(self) -> Self {
+        Self { is_multiline: true, ..self }
+    }
+
     pub(crate) const fn address(self) -> Self {
         Self { is_address: true, ..self.binding_secrets() }
+    }
+
+    pub(crate) const fn extension(self) -> Self {
+        Self { is_extension: true, ..self }
     }
 
     pub(crate) const fn binding_secrets(self) -> Self {
@@ -73,6 +86,7 @@ impl EntryKind {
             example: field.example.to_owned(),
             required: field.is_required,
             secret: field.is_secret,
+            multiline: field.is_multiline,
             choices: field.choices.iter().map(|choice| (*choice).to_owned()).collect(),
         };
         SetupKind {

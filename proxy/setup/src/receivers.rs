@@ -1,18 +1,18 @@
 //! Stored receivers. Each has its own routes, so an alert goes to all receivers that it matches.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use axum::http::HeaderMap;
 use serde_json::{Value, json};
 use tokio::sync::Mutex;
 use tricord_api::ApiError;
-use tricord_api::types::incidents::INCIDENT_ALERT_NAME;
+use tricord_api::types::incidents::{INCIDENT_ALERT_NAME, SLO_BURN_LABEL};
 use tricord_metadata_client::namespaces::{Namespace, RECEIVERS, SETUP_FORMAT_LEVEL};
 use tricord_metadata_client::{ClusterHandle, Error, ErrorKind};
-use tricord_model::Tenant;
-use tricord_notifications::{Notifier, TenantConfig};
+use tricord_model::{HumanDuration, Tenant};
+use tricord_notifications::{Notifier, TenantConfig, UNROUTED_RECEIVER};
 
 use crate::entry::DecryptedEntry;
 use crate::kind::{EntryField as Field, EntryKind};
@@ -20,19 +20,20 @@ use crate::secret_key::SecretKeyFile;
 use crate::section::{EntryStore, SetupSection, require_decrypted, to_yaml};
 
 const LIST_TIMEOUT: std::time::Duration = std::time::Duration::from_secs(4);
-/// The receiver of the alerts that match no route.
-const DEFAULT_RECEIVER: &str = "nobody";
 
-const ALERTS: Field = Field::choice("alerts", "Alerts of rules and SLOs", &["all", "critical", "none"]);
-const INCIDENTS: Field = Field::choice("incidents", "Incidents", &["critical", "all", "none"]);
+const ALERTS: Field = Field::choice("alerts", "Alerts of rules", &["all", "critical", "none"]);
+const INCIDENTS: Field = Field::choice("incidents", "Incidents and SLOs", &["critical", "all", "none"]);
 const MATCHERS: Field =
     Field::new("matchers", "Only with these labels", r#"service="checkout", env!="test""#);
-const ROUTE_FIELDS: [Field; 3] = [ALERTS, INCIDENTS, MATCHERS];
+const REPEAT_INTERVAL: Field = Field::new("repeat_interval", "Repeat interval", "4h").extension();
+const ROUTE_FIELDS: [Field; 4] = [ALERTS, INCIDENTS, MATCHERS, REPEAT_INTERVAL];
+/// The default `group_interval`. Repeats are sent only at these checks, so a shorter repeat interval replaces it.
+const GROUP_INTERVAL: HumanDuration = HumanDuration::from_secs(5 * 60);
 
 /// Defines a kind whose name is the prefix of its `*_configs` key.
 macro_rules! kind {
     ($name:literal, $label:literal, [$($field:expr),+ $(,)?]) => {
-        EntryKind { name: $name, label: $label, fields: &[$($field),+, ALERTS, INCIDENTS, MATCHERS] }
+        EntryKind { name: $name, label: $label, fields: &[$($field),+, ALERTS, INCIDENTS, MATCHERS, REPEAT_INTERVAL] }
     };
 }
 
@@ -96,11 +97,12 @@ const KINDS: [EntryKind; 9] = [
     ),
 ];
 
-/// Keeps the notifier's tenants without a file up to date with their stored receivers.
+/// Keeps the notifier up to date with the stored receivers.
 pub struct StoredReceivers {
     store: EntryStore,
-    notifier: Notifier,
-    file_tenants: BTreeSet<Tenant>,
+    pub(crate) notifier: Notifier,
+    /// Set after the receivers of all tenants have been read for the first time.
+    is_loaded: Arc<AtomicBool>,
     /// The sum of [`AppliedConfig::unusable_count`] over all tenants.
     unusable_count: Arc<AtomicU32>,
     /// The lock is held while a tenant is loaded, so that an older configuration cannot replace a newer one.
@@ -115,22 +117,24 @@ struct AppliedConfig {
     revision: Option<u64>,
     /// The number of receivers that this process cannot decrypt.
     unusable_count: u32,
+    /// Whether the last attempt to read the collection failed, and another one may succeed.
+    is_unreachable: bool,
 }
 
 impl StoredReceivers {
-    /// `notifier` must already have the tenants with files. The caller must run [`Self::watch`].
+    /// The caller must run [`Self::watch`], which sets `is_loaded`.
     #[must_use]
     pub fn new(
         cluster: ClusterHandle,
         key_file: Arc<SecretKeyFile>,
         notifier: Notifier,
         unusable_count: Arc<AtomicU32>,
+        is_loaded: Arc<AtomicBool>,
     ) -> Self {
-        let file_tenants = notifier.tenants().into_iter().collect();
         Self {
             store: EntryStore { cluster, key_file },
             notifier,
-            file_tenants,
+            is_loaded,
             unusable_count,
             applied: Mutex::default(),
         }
@@ -140,6 +144,11 @@ impl StoredReceivers {
     pub async fn watch(&self) {
         let cluster = &self.store.cluster;
         // The sender lives as long as the handle.
+        let _ = cluster.subscribe().wait_for(|map| map.version > 0).await;
+        if cluster.map().format_level < SETUP_FORMAT_LEVEL {
+            self.is_loaded.store(true, Ordering::Release);
+        }
+
         let _ = cluster.subscribe().wait_for(|map| map.format_level >= SETUP_FORMAT_LEVEL).await;
         cluster.watch_store(|| self.refresh()).await;
     }
@@ -156,22 +165,37 @@ impl StoredReceivers {
         }));
 
         let mut result = Ok(());
-        for (tenant, revision) in
-            revisions.into_iter().filter(|(tenant, _)| !self.file_tenants.contains(tenant))
-        {
+        for (tenant, revision) in revisions {
             let config = applied.entry(tenant.clone()).or_default();
-            if config.revision != Some(revision) {
-                let outcome = self.apply(&tenant, config).await;
-                config.revision = outcome.is_ok().then_some(revision);
-                result = result.and(outcome);
-            }
+            result = result.and(self.advance(&tenant, config, revision).await);
+        }
+
+        if applied.values().all(|config| !config.is_unreachable) {
+            self.is_loaded.store(true, Ordering::Release);
         }
         result
     }
 
+    /// Applies a tenant's collection, unless `applied` already has `revision`.
+    async fn advance(
+        &self,
+        tenant: &Tenant,
+        applied: &mut AppliedConfig,
+        revision: u64,
+    ) -> Result<(), Error> {
+        if applied.revision == Some(revision) {
+            return Ok(());
+        }
+
+        let result = self.apply(tenant, applied).await;
+        applied.revision = result.is_ok().then_some(revision);
+        result
+    }
+
     async fn apply(&self, tenant: &Tenant, applied: &mut AppliedConfig) -> Result<(), Error> {
-        let entries: Vec<_> =
-            self.store.load::<Self>(tenant).await?.into_iter().map(|entry| entry.decrypted).collect();
+        let loaded = self.store.load::<Self>(tenant).await;
+        applied.is_unreachable = loaded.as_ref().is_err_and(Error::retryable);
+        let entries: Vec<_> = loaded?.into_iter().map(|entry| entry.decrypted).collect();
         let text = to_yaml(&Self::render(&entries));
         let is_unconfigured = entries.is_empty() && applied.text.is_empty();
 
@@ -183,14 +207,16 @@ impl StoredReceivers {
         if !is_unconfigured && text != applied.text {
             let parsed = TenantConfig::parse_stored(&text);
             let mut config = parsed.map_err(|error| Error::new(ErrorKind::Invalid, error.to_string()))?;
-            config.routes_incidents = entries.iter().any(|entry| entry.value(INCIDENTS.name) != "none");
+            let is_selected = |field: Field| entries.iter().any(|entry| entry.value(field.name) != "none");
+            config.routes_alerts = is_selected(ALERTS);
+            config.routes_incidents = is_selected(INCIDENTS);
             for entry in &entries {
                 if let Some(error) = &entry.error {
                     config.mark_unavailable(&entry.name, entry.kind.name, error.clone());
                 }
             }
 
-            self.notifier.set_config(tenant, config);
+            self.notifier.set_stored_config(tenant, config);
             applied.text = text;
         }
         require_decrypted(&entries)
@@ -198,16 +224,31 @@ impl StoredReceivers {
 }
 
 fn render_routes(entry: &DecryptedEntry) -> impl Iterator<Item = Value> {
-    let sources = [(ALERTS, "!=", "alertname"), (INCIDENTS, "=", "incident_id")];
-    let enabled = sources.into_iter().filter(|(field, ..)| entry.value(field.name) != "none");
-
-    enabled.map(|(field, operator, group_by)| {
-        let mut matchers = vec![format!(r#"alertname{operator}"{INCIDENT_ALERT_NAME}""#)];
+    let mut selections = Vec::new();
+    for (field, operator, group_by) in [(ALERTS, "!=", "alertname"), (INCIDENTS, "=", "incident_id")] {
+        let source = format!(r#"alertname{operator}"{INCIDENT_ALERT_NAME}""#);
         if entry.value(field.name) == "critical" {
-            matchers.push(r#"severity="critical""#.to_owned());
+            selections.push((vec![source.clone(), r#"severity="critical""#.to_owned()], group_by));
+            if field.name == INCIDENTS.name {
+                selections.push((vec![source, format!(r#"{SLO_BURN_LABEL}="true""#)], group_by));
+            }
+        } else if entry.value(field.name) != "none" {
+            selections.push((vec![source], group_by));
         }
+    }
+
+    selections.into_iter().map(|(mut matchers, group_by)| {
         matchers.extend(entry.values.get(MATCHERS.name).cloned());
-        json!({"receiver": entry.name, "matchers": matchers, "group_by": [group_by], "continue": true})
+
+        let mut route =
+            json!({"receiver": entry.name, "matchers": matchers, "group_by": [group_by], "continue": true});
+        if let Some(interval) = entry.values.get(REPEAT_INTERVAL.name) {
+            route["repeat_interval"] = json!(interval);
+            if interval.parse::<HumanDuration>().is_ok_and(|interval| interval < GROUP_INTERVAL) {
+                route["group_interval"] = json!(interval);
+            }
+        }
+        route
     })
 }
 
@@ -235,22 +276,16 @@ impl SetupSection for StoredReceivers {
             .map_err(|error| ApiError::bad_request(error.to_string()))
     }
 
-    fn read_only_reason(&self, tenant: &Tenant) -> Option<String> {
-        let reason =
-            || format!("the receivers of tenant {tenant} come from --alertmanager-config; edit that file");
-        self.file_tenants.contains(tenant).then(reason)
-    }
-
     fn render(entries: &[DecryptedEntry]) -> Value {
         let routes: Vec<Value> = entries.iter().flat_map(render_routes).collect();
         let receivers: Vec<Value> =
-            entries.iter().map(render_receiver).chain([json!({"name": DEFAULT_RECEIVER})]).collect();
-        json!({"route": {"receiver": DEFAULT_RECEIVER, "routes": routes}, "receivers": receivers})
+            entries.iter().map(render_receiver).chain([json!({"name": UNROUTED_RECEIVER})]).collect();
+        json!({"route": {"receiver": UNROUTED_RECEIVER, "routes": routes}, "receivers": receivers})
     }
 
     fn validate(entry: DecryptedEntry) -> Result<(), String> {
-        if entry.name == DEFAULT_RECEIVER {
-            return Err(format!("the name {DEFAULT_RECEIVER} is reserved"));
+        if entry.name == UNROUTED_RECEIVER {
+            return Err(format!("the name {UNROUTED_RECEIVER} is reserved"));
         }
         TenantConfig::parse_stored(&to_yaml(&Self::render(&[entry])))
             .map(drop)
@@ -258,7 +293,16 @@ impl SetupSection for StoredReceivers {
     }
 
     async fn apply_change(&self, tenant: &Tenant) -> Result<(), Error> {
-        self.apply(tenant, self.applied.lock().await.entry(tenant.clone()).or_default()).await
+        // Most requests to the notifier get here, so the lock is not held during this read.
+        let known = self.applied.lock().await.get(tenant).map_or(Some(0), |config| config.revision);
+        let collection = RECEIVERS.collection(tenant);
+        let revision = self.store.cluster.read_records(&collection, known.unwrap_or(0), true).await?.revision;
+        if known == Some(revision) {
+            return Ok(());
+        }
+
+        let mut applied = self.applied.lock().await;
+        self.advance(tenant, applied.entry(tenant.clone()).or_default(), revision).await
     }
 }
 
@@ -273,6 +317,7 @@ mod tests {
     fn example(field: &Field) -> (String, String) {
         let value = match field.name {
             _ if !field.choices.is_empty() => field.choices[0],
+            "repeat_interval" => "1m",
             "smarthost" => "127.0.0.1:25",
             "to" | "from" => "on-call@example.com",
             "matchers" => r#"team="shop", env!="test""#,
@@ -335,6 +380,15 @@ mod tests {
             let export =
                 TenantConfig::parse(&ConfigSource { text, dir: dir.path().to_owned() }, &[], None).unwrap();
             assert_eq!(export.alertmanager.receivers["team"].integrations[0].kind(), kind.name);
+
+            let labels = BTreeMap::from([("team".to_owned(), "shop".to_owned())]);
+            let route = export.alertmanager.routes.matching(&labels)[0];
+            assert_eq!((route.repeat_interval_ms, route.group_interval_ms), (60_000, 60_000));
+
+            let slow_burn = [("team", "shop"), ("alertname", INCIDENT_ALERT_NAME), (SLO_BURN_LABEL, "true")];
+            let labels = BTreeMap::from(slow_burn.map(|(name, value)| (name.to_owned(), value.to_owned())));
+            assert_eq!(export.alertmanager.routes.matching(&labels)[0].receiver, "team");
+            assert!(json!(stored)["settings"].get("repeat_interval").is_none(), "0.3.0 would reject it");
         }
     }
 }

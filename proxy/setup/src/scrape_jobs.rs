@@ -1,4 +1,4 @@
-//! Stored scrape jobs, which have static targets.
+//! Stored scrape jobs, which scrape or probe static targets.
 
 use std::sync::Arc;
 
@@ -6,6 +6,7 @@ use axum::http::HeaderMap;
 use serde_json::{Value, json};
 use tokio::sync::{Mutex, watch};
 use tricord_api::ApiError;
+use tricord_http_client::HttpClient;
 use tricord_metadata_client::namespaces::{Namespace, SCRAPE_JOBS};
 use tricord_metadata_client::{ClusterHandle, Error, ObjectCollection};
 use tricord_model::Tenant;
@@ -16,23 +17,73 @@ use crate::kind::{EntryField as Field, EntryKind};
 use crate::secret_key::SecretKeyFile;
 use crate::section::{EntryStore, SectionRecord, SetupSection, require_decrypted, to_yaml};
 
-const TARGETS: Field = Field::new("targets", "Targets", "10.0.0.5:9100, 10.0.0.6:9100").address().required();
-const INSTANCE: Field = Field::new("instance", "Instance name of a single target", "web-1");
+/// The only kind that is not a probe. The other kinds are named as in the `probe` section of a job.
+const STATIC_KIND: &str = "static";
 
-const KINDS: [EntryKind; 1] = [EntryKind {
-    name: "static",
-    label: "Static targets",
-    fields: &[
-        TARGETS,
-        INSTANCE,
-        Field::choice("scrape_interval", "Interval", &["15s", "5s", "30s", "1m"]),
-        Field::choice("scheme", "Scheme", &["http", "https"]).binding_secrets(),
-        Field::new("metrics_path", "Path", "/metrics").binding_secrets(),
-        Field::new("basic_auth.username", "User name", ""),
-        Field::new("basic_auth.password", "Password", "").secret(),
-        Field::new("authorization.credentials", "Bearer token", "").secret(),
-    ],
-}];
+const TARGETS: Field = targets_field("Targets", "10.0.0.5:9100, 10.0.0.6:9100");
+const INSTANCE: Field = Field::new("instance", "Instance name of a single target", "web-1");
+const INTERVAL: Field = Field::choice("scrape_interval", "Interval", &["15s", "5s", "30s", "1m"]);
+const USER_NAME: Field = Field::new("basic_auth.username", "User name", "");
+const PASSWORD: Field = Field::new("basic_auth.password", "Password", "").secret();
+const TOKEN: Field = Field::new("authorization.credentials", "Bearer token", "").secret();
+const STATUS_CODES: Field = Field::new("valid_status_codes", "Valid status codes", "2xx, 401");
+const CA: Field = Field::new("tls_config.ca", "CA certificate", "-----BEGIN CERTIFICATE-----")
+    .multiline()
+    .binding_secrets();
+const SKIP_VERIFY: Field =
+    Field::choice("tls_config.insecure_skip_verify", "Accept any certificate", &["no", "yes"])
+        .binding_secrets();
+
+const KINDS: [EntryKind; 4] = [
+    EntryKind {
+        name: STATIC_KIND,
+        label: "Static targets",
+        fields: &[
+            TARGETS,
+            INSTANCE,
+            INTERVAL,
+            Field::choice("scheme", "Scheme", &["http", "https"]).binding_secrets(),
+            Field::new("metrics_path", "Path", "/metrics").binding_secrets(),
+            USER_NAME,
+            PASSWORD,
+            TOKEN,
+        ],
+    },
+    EntryKind {
+        name: "http",
+        label: "HTTP probe",
+        fields: &[
+            targets_field("URLs", "https://shop.example.com/health"),
+            INTERVAL,
+            STATUS_CODES,
+            Field::choice("follow_redirects", "Follow redirects", &["yes", "no"]).binding_secrets(),
+            USER_NAME,
+            PASSWORD,
+            TOKEN,
+            CA,
+            SKIP_VERIFY,
+        ],
+    },
+    EntryKind {
+        name: "tcp",
+        label: "TCP probe",
+        fields: &[targets_field("Targets", "10.0.0.5:5432"), INTERVAL],
+    },
+    EntryKind {
+        name: "certificate",
+        label: "Certificate probe",
+        fields: &[
+            targets_field("Targets", "shop.example.com, mail.example.com:993"),
+            INTERVAL,
+            CA,
+            SKIP_VERIFY,
+        ],
+    },
+];
+
+const fn targets_field(label: &'static str, example: &'static str) -> Field {
+    Field::new("targets", label, example).address().required()
+}
 
 /// The name of each stored job, with its entry of `scrape_configs` or the reason why that is unavailable.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -123,9 +174,15 @@ fn render_job(entry: &DecryptedEntry) -> Value {
         group["labels"] = json!({"instance": instance});
     }
 
-    let mut job = entry.to_config(&[TARGETS, INSTANCE]);
+    let mut job = entry.to_config(&[TARGETS, INSTANCE, STATUS_CODES]);
     job["job_name"] = json!(entry.name);
     job["static_configs"] = json!([group]);
+    if entry.kind.name != STATIC_KIND {
+        job["probe"] = json!({"kind": entry.kind.name});
+    }
+    if let Some(codes) = entry.values.get(STATUS_CODES.name) {
+        job["probe"][STATUS_CODES.name] = json!(Vec::from_iter(split_addresses(codes)));
+    }
     job
 }
 
@@ -141,17 +198,18 @@ impl SetupSection for StoredScrapeJobs {
         Ok(self.tenant.clone())
     }
 
-    fn read_only_reason(&self, _: &Tenant) -> Option<String> {
-        None
-    }
-
     fn render(entries: &[DecryptedEntry]) -> Value {
         json!({"scrape_configs": Vec::from_iter(entries.iter().map(render_job))})
     }
 
     fn validate(entry: DecryptedEntry) -> Result<(), String> {
         let targets: Vec<&str> = split_addresses(entry.value(TARGETS.name)).collect();
-        if targets.is_empty() || targets.iter().any(|target| target.contains(['/', '@', '?', '#'])) {
+        if targets.is_empty() {
+            return Err("at least one target is required".to_owned());
+        }
+        if entry.kind.name == STATIC_KIND
+            && targets.iter().any(|target| target.contains(['/', '@', '?', '#']))
+        {
             return Err(
                 "a target has the form host:port; set its scheme, path and credentials in the other fields"
                     .to_owned(),
@@ -163,7 +221,10 @@ impl SetupSection for StoredScrapeJobs {
             );
         }
 
-        ScrapeConfig::default().parse_job(&to_yaml(&render_job(&entry))).map(drop).map_err(|error| error.0)
+        let job =
+            ScrapeConfig::default().parse_job(&to_yaml(&render_job(&entry))).map_err(|error| error.0)?;
+        // An entry refers to no files, so this only parses its certificates and credentials.
+        HttpClient::new(job.http).check_files(false).map_err(|error| error.0)
     }
 
     async fn apply_change(&self, _: &Tenant) -> Result<(), Error> {

@@ -26,16 +26,13 @@ pub(crate) trait SetupSection: Send + Sync + Sized + 'static {
     /// Returns the tenant that the entries of a request apply to.
     fn tenant(&self, headers: &HeaderMap) -> Result<Tenant, ApiError>;
 
-    /// Returns the reason why a tenant's entries cannot be changed.
-    fn read_only_reason(&self, tenant: &Tenant) -> Option<String>;
-
     /// Returns the configuration file that has `entries`.
     fn render(entries: &[DecryptedEntry]) -> Value;
 
     /// Checks an entry with the parser of the configuration file.
     fn validate(entry: DecryptedEntry) -> Result<(), String>;
 
-    /// Applies a change to this process, so that the client's next request sees it.
+    /// Applies every acknowledged change of a tenant to this process.
     fn apply_change(&self, tenant: &Tenant) -> impl Future<Output = Result<(), Error>> + Send;
 
     fn find_kind(name: &str) -> Option<&'static EntryKind> {

@@ -41,5 +41,5 @@ pub use engine::{SqlEngine, SqlSettings};
 pub use error::SqlError;
 pub use query::{PostgresSession, QueryDescription, SettingStore, SqlQuery};
 pub use result::SqlResult;
-pub use scheduled_job::ScheduledJob;
+pub use scheduled_job::{ScheduledJob, additive_columns};
 pub use scope::QueryReport;

@@ -1,12 +1,15 @@
 //! Runs one period of a job for each kind of sink.
 
 mod samples;
+mod sums;
 
 use std::collections::BTreeMap;
+use std::hash::{DefaultHasher, Hash, Hasher};
 use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use datafusion::arrow::util::display::array_value_to_string;
 use datafusion::scalar::ScalarValue;
 use tricord_model::{ByteSize, Labels, Sample};
 use tricord_proxy_engine::Error;
@@ -15,7 +18,8 @@ use tricord_runtime::now_ms;
 use tricord_sql::schema::{NANOS_PER_MS, TIME_ZONE};
 
 use self::samples::to_samples;
-use crate::scheduled::result::{encode_columns, encode_result, read_schema};
+pub use self::sums::additive_columns;
+use crate::scheduled::result::{decode_error, encode_columns, encode_result, read_batches, read_schema};
 use crate::scheduled::table::{PERIOD_COLUMNS, ROWS_STREAM};
 use crate::{SqlEngine, SqlQuery};
 
@@ -79,7 +83,7 @@ impl ScheduledJob<'_> {
     ) -> Result<(i64, Vec<(Labels, Sample)>), Error> {
         let convert = |parquet: Bytes| {
             let (metric, labels) = (metric.to_owned(), labels.clone());
-            tricord_runtime::blocking(move || to_samples(parquet, &metric, &labels))
+            tricord_runtime::blocking(move || to_samples(parquet, &metric, &labels, |_| true))
         };
         // Each query text has its own stream, so that editing the query replaces samples that storage
         // rejects.
@@ -93,6 +97,34 @@ impl ScheduledJob<'_> {
         }
         let samples = values.into_iter().map(|(labels, value)| (labels, Sample::float(stored.end_ms, value)));
         Ok((stored.end_ms, samples.collect()))
+    }
+
+    /// Runs the query for any range, and returns the series of its [`additive_columns`].
+    ///
+    /// # Errors
+    /// If the query fails, or its result is not a valid set of series.
+    pub async fn compute_sums(
+        &self,
+        range_ms: Range<i64>,
+        metric: &str,
+        labels: &BTreeMap<String, String>,
+    ) -> Result<BTreeMap<Labels, f64>, Error> {
+        let parquet = self.run_query(range_ms, MAX_PAYLOAD_BYTES).await?;
+        let columns = additive_columns(self.query);
+        let (metric, labels) = (metric.to_owned(), labels.clone());
+        tricord_runtime::blocking(move || {
+            to_samples(parquet, &metric, &labels, |index| columns.contains(&index))
+        })
+        .await
+    }
+
+    /// Runs the query for a period, and returns a digest of its rows that does not depend on their order.
+    ///
+    /// # Errors
+    /// If the query fails, or its result exceeds the size limit of a table's period.
+    pub async fn compute_digest(&self, period: Range<i64>) -> Result<u64, Error> {
+        let parquet = self.run_query(period, MAX_PAYLOAD_BYTES).await?;
+        tricord_runtime::blocking(move || digest_rows(parquet)).await
     }
 
     /// Runs the query for a period, and returns the result as a Parquet file.
@@ -125,4 +157,19 @@ impl ScheduledJob<'_> {
         let payload = self.run_query(period.clone(), MAX_PAYLOAD_BYTES).await?;
         Ok(PeriodResult { start_ms: period.start, end_ms: period.end, payload })
     }
+}
+
+fn digest_rows(parquet: Bytes) -> Result<u64, Error> {
+    let mut digest = 0u64;
+    for batch in read_batches(parquet)? {
+        let batch = batch.map_err(decode_error)?;
+        for row in 0..batch.num_rows() {
+            let mut hasher = DefaultHasher::new();
+            for column in batch.columns() {
+                array_value_to_string(column.as_ref(), row).map_err(decode_error)?.hash(&mut hasher);
+            }
+            digest = digest.wrapping_add(hasher.finish());
+        }
+    }
+    Ok(digest)
 }

@@ -11,6 +11,7 @@ use tracing::{Instrument, Span};
 use tricord_fragment::FragmentStats;
 use tricord_model::downsampling::{RESOLUTION_NOTICE, format_interval};
 use tricord_proxy_engine::scatter::{CallReport, MissingShard};
+use tricord_proxy_engine::traceql::SAMPLING_NOTICE;
 use tricord_proxy_engine::{Engine, Error as EngineError, QueryContext};
 use tricord_runtime::MeteredFuture;
 use tricord_sql::schema::NANOS_PER_MS;
@@ -53,7 +54,10 @@ impl QueryScope {
             context,
             io_runtime: Handle::current(),
             span: Span::current(),
-            report: Mutex::default(),
+            report: Mutex::new(QueryReport {
+                warnings: Vec::from_iter(query.warning.clone()),
+                ..QueryReport::default()
+            }),
         }
     }
 
@@ -92,13 +96,16 @@ impl QueryScope {
     }
 
     pub(crate) fn report(&self) -> QueryReport {
-        self.context.federation_warnings().into_iter().for_each(|warning| self.warn(warning));
+        self.context.warnings().into_iter().for_each(|warning| self.warn(warning));
 
         let mut report = self.report.lock().clone();
         if report.stats.resolution_ms > 0 {
             report
                 .warnings
                 .push(format!("{RESOLUTION_NOTICE} {}", format_interval(report.stats.resolution_ms)));
+        }
+        if report.stats.is_sampled_out {
+            report.warnings.push(SAMPLING_NOTICE.to_owned());
         }
         report
     }

@@ -9,12 +9,13 @@ use tricord_auth::{Route, RouteOption, audit_detail};
 use tricord_federation::CLUSTERS_HEADER;
 use tricord_metadata_client::Precondition;
 use tricord_model::Tenant;
-use tricord_proxy_engine::{Error, TenantSet};
+use tricord_proxy_engine::{Error, QueryWarnings, TenantSet};
 use tricord_runtime::now_ms;
 
 use super::form::FormEncoding;
 use super::params::RequestParams;
 use super::reply::error_response;
+use super::response::join_warnings;
 use super::snapshot_reads::resolve_tenants;
 use crate::state::Proxy;
 
@@ -38,6 +39,8 @@ pub struct RequestContext {
     pub allows_partial: bool,
     /// The time of the request, in Unix milliseconds.
     pub now_ms: i64,
+    /// The warnings of the request's trace queries.
+    pub warnings: QueryWarnings,
 }
 
 /// The Grafana panel that sent a request, according to the request headers.
@@ -121,6 +124,11 @@ fn allows_partial(params: &RequestParams, headers: &HeaderMap) -> Result<bool, E
 }
 
 impl RequestContext {
+    /// Returns the warnings of the request's trace queries as one message.
+    pub(super) fn warning(&self) -> Option<String> {
+        join_warnings(self.warnings.to_vec())
+    }
+
     /// Parses a request without looking up the snapshot that it names. It is public for fuzzing.
     #[doc(hidden)]
     pub async fn parse(parts: &Parts, body: Body) -> Result<Self, Error> {
@@ -151,6 +159,7 @@ impl RequestContext {
             precondition: Precondition::from_if_match(parts.headers.get_all("if-match")),
             has_no_store_header: has_no_store_header(&parts.headers),
             now_ms: now_ms(),
+            warnings: QueryWarnings::default(),
         })
     }
 
@@ -190,6 +199,7 @@ impl RequestContext {
             precondition: Precondition::from_if_match(headers.get_all("if-match")),
             has_no_store_header: has_no_store_header(headers),
             now_ms: now_ms(),
+            warnings: QueryWarnings::default(),
         })
     }
 

@@ -46,6 +46,7 @@ pub(super) fn routes() -> Router<Proxy> {
         .bind_typed(&routes::incidents::LIST_DISABLED_CHECKS, incidents::list_disabled_checks)
         .bind_typed(&routes::incidents::DISABLE_CHECK, incidents::disable_check)
         .bind_typed(&routes::incidents::ENABLE_CHECK, incidents::enable_check)
+        .bind_typed(&routes::incidents::LIST_HEARTBEATS, incidents::list_heartbeats)
         .bind_typed(&routes::incidents::LIST, incidents::list)
         .bind_typed(&routes::incidents::UPDATE, incidents::update)
         .bind_typed(&routes::incidents::GET_INCIDENT, incidents::find)

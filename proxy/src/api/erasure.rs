@@ -36,20 +36,24 @@ pub(super) async fn erase_traces(call: ApiCall, params: ErasureParams) -> ApiRes
         tricord_incidents::deletion::erase_traces(call.proxy.engine(), tenant, &selection, is_dry_run)
             .await?;
     audit_detail("traces", &report.trace_count.to_string());
-    TypedReply::new(&report)
+    let warning = call.proxy.engine().federation().local_only_warning(tenant);
+    Ok(TypedReply::new(&report)?.with_warning(warning))
 }
 
 /// `GET /api/v1/admin/traces/erasure_status`
 pub(super) async fn status(call: ApiCall, (): ()) -> ApiResult<ErasureStatus> {
     call.context.reject_clusters()?;
-    let progress = erasure::progress(call.proxy.engine(), call.context.tenants.single()?).await?;
+    let tenant = call.context.tenants.single()?;
+    let progress = erasure::progress(call.proxy.engine(), tenant).await?;
 
-    TypedReply::new(&ErasureStatus {
+    let status = ErasureStatus {
         complete: progress.on_disk + progress.in_cold_storage + progress.unverified_nodes == 0,
         replicas_on_disk: progress.on_disk,
         replicas_in_cold_storage: progress.in_cold_storage,
         unverified_nodes: progress.unverified_nodes,
-    })
+    };
+    let warning = call.proxy.engine().federation().local_only_warning(tenant);
+    Ok(TypedReply::new(&status)?.with_warning(warning))
 }
 
 /// Rejects the parameters that other routes ignore. A misspelled `dry_run` or an empty `end` would otherwise erase

@@ -6,14 +6,18 @@ use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::HeaderMap;
+use tricord_agent_control::{CountSource, names_span_metrics};
 use tricord_api::types::admin::{FederationMember, FederationStatus};
 use tricord_api::{BindEndpoint, routes};
+use tricord_correlation::Period;
 use tricord_federation::protocol::{CONTENT_TYPE, SHARD_STRIDE_PARAMETER, encode_response};
-use tricord_fragment::sql::SqlRows;
+use tricord_fragment::sql::{ScanCondition, SqlRows, StoredTable, ValueTest};
 use tricord_fragment::{Fragment, FragmentBody, Partial, PartialBody};
+use tricord_model::time_units::NANOS_PER_MS;
+use tricord_promql::parser::parse;
 use tricord_proxy_engine::federation::{Member, MemberResponse};
 use tricord_proxy_engine::plan::virtual_label::CLUSTER_LABEL;
-use tricord_proxy_engine::{Error, member_query};
+use tricord_proxy_engine::{Error, member_query, promql};
 
 use super::context::{RequestContext, read_tenants};
 use super::reply::ErrorReply;
@@ -60,6 +64,43 @@ async fn accept_plan(proxy: &Proxy, fragment: &mut Fragment) -> bool {
     sql.plan.is_some()
 }
 
+/// Returns the source and the time range of the span counts in a fragment's result, if it has any. The fragment has
+/// not been validated.
+fn find_span_counts(proxy: &Proxy, body: &FragmentBody) -> Option<(CountSource, Period)> {
+    let spans = |start_ns: i64| {
+        Some((CountSource::Spans, Period { start_ms: start_ns / NANOS_PER_MS, end_ms: i64::MAX }))
+    };
+    let selects_span_metrics = |condition: &ScanCondition| match &condition.test {
+        ValueTest::OneOf(values) => values.iter().any(|value| names_span_metrics(value)),
+        ValueTest::Contains(text) => names_span_metrics(text),
+    };
+
+    match body {
+        FragmentBody::Promql(query) if names_span_metrics(&query.expr) => {
+            let expr = parse(&query.expr, &proxy.engine().settings().parser_options()).ok()?;
+            Some((CountSource::SpanMetrics, promql::expr_read_range(&expr, query.grid, query.lookback_ms)))
+        }
+        FragmentBody::Raw(query)
+            if query.matchers.iter().flatten().any(|matcher| names_span_metrics(&matcher.value)) =>
+        {
+            Some((CountSource::SpanMetrics, Period { start_ms: query.start_ms, end_ms: query.end_ms }))
+        }
+        FragmentBody::Sql(sql)
+            if sql.scan.table == StoredTable::Samples
+                && sql.scan.conditions.iter().any(selects_span_metrics) =>
+        {
+            let [start_ms, end_ms] =
+                [sql.scan.start_ns, sql.scan.end_ns].map(|time_ns| time_ns / NANOS_PER_MS);
+            Some((CountSource::SpanMetrics, Period { start_ms, end_ms }))
+        }
+        // The warnings about stored spans do not depend on the end of the range.
+        FragmentBody::TraceqlSeries(query) => spans(query.first_ns.saturating_sub(query.step_ns)),
+        FragmentBody::OperationStats(query) => spans(i64::try_from(query.start_ns).ok()?),
+        FragmentBody::Sql(sql) if sql.scan.table == StoredTable::Spans => spans(sql.scan.start_ns),
+        _ => None,
+    }
+}
+
 /// `POST /api/v1/federation/fragment`: runs a fragment on the local data of the request's tenant.
 async fn run_fragment(State(proxy): State<Proxy>, request: Request) -> Result<ApiResponse, ErrorReply> {
     let handler = async {
@@ -74,7 +115,12 @@ async fn run_fragment(State(proxy): State<Proxy>, request: Request) -> Result<Ap
         // The response lists the missing shards, and the entry point decides whether they fail its query.
         let query_context = context_with_timeout(&proxy, &context)?.with_partial_results(true);
 
-        let response = if accept_plan(&proxy, &mut fragment).await {
+        let warning = match find_span_counts(&proxy, &fragment.body) {
+            Some((source, range)) => proxy.sampling_warning(&context, source, range).await,
+            None => None,
+        };
+
+        let mut response = if accept_plan(&proxy, &mut fragment).await {
             member_query::execute(proxy.engine(), query_context, fragment, NonZeroUsize::new(stride)).await?
         } else {
             let rows = SqlRows { is_plan_rejected: true, streams: Vec::new() };
@@ -83,6 +129,7 @@ async fn run_fragment(State(proxy): State<Proxy>, request: Request) -> Result<Ap
                 ..MemberResponse::default()
             }
         };
+        response.warnings.extend(warning);
 
         let is_heavy = response.calls.iter().map(|call| call.bytes).sum::<u64>() > MAX_INLINE_ENCODE_BYTES;
         let encode = move || {

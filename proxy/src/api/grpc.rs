@@ -6,8 +6,8 @@
 
 use std::convert::Infallible;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use axum::Router;
@@ -25,12 +25,13 @@ use tonic::{Code, Status};
 use tower::Service;
 use tracing::Instrument;
 use tricord_proxy_engine::scatter::MissingShard;
-use tricord_proxy_engine::{Error, ErrorKind, TenantSet};
+use tricord_proxy_engine::{Error, ErrorKind, QueryWarnings, TenantSet};
 
 use super::context::{RequestContext, read_tenants};
 use super::fallback::not_found_response;
 use super::params::RequestParams;
-use super::reply::{set_missing_shard_headers, set_omitted_spans_header};
+use super::reply::{set_missing_shard_headers, set_omitted_spans_header, set_warning_headers};
+use super::response::join_warnings;
 use super::snapshot_reads::resolve_tenants;
 use crate::panics::guard_task;
 use crate::response_body::WRITE_TIMEOUT;
@@ -112,11 +113,17 @@ pub(super) fn error_to_status(error: &Error) -> Status {
     Status::new(code, error.to_string())
 }
 
-/// Returns metadata that reports the missing shards and the number of spans omitted because of size limits.
-fn partial_result_metadata(missing: &[MissingShard], omitted_spans: u64) -> MetadataMap {
+/// Returns metadata that reports the missing shards, the number of spans omitted because of size limits, and a
+/// warning.
+fn partial_result_metadata(
+    missing: &[MissingShard],
+    omitted_spans: u64,
+    warning: Option<&String>,
+) -> MetadataMap {
     let mut headers = HeaderMap::new();
     set_missing_shard_headers(&mut headers, missing);
     set_omitted_spans_header(&mut headers, omitted_spans);
+    set_warning_headers(&mut headers, warning);
     MetadataMap::from_headers(headers)
 }
 
@@ -124,6 +131,7 @@ fn partial_result_metadata(missing: &[MissingShard], omitted_spans: u64) -> Meta
 pub(super) struct ResponseSender<M> {
     sender: mpsc::Sender<Result<M, Status>>,
     omitted_spans: Arc<AtomicU64>,
+    warning: Arc<OnceLock<String>>,
 }
 
 impl<M> ResponseSender<M> {
@@ -143,6 +151,11 @@ impl<M> ResponseSender<M> {
     pub(super) fn add_omitted_spans(&self, spans: u64) {
         self.omitted_spans.fetch_add(spans, Ordering::Relaxed);
     }
+
+    /// Records a warning. Only the first is sent, because clients limit the size of metadata.
+    pub(super) fn warn(&self, warning: String) {
+        let _ = self.warning.set(warning);
+    }
 }
 
 fn client_disconnected() -> Error {
@@ -150,9 +163,10 @@ fn client_disconnected() -> Error {
 }
 
 /// Streams the messages that `work` sends. `work` returns the missing shards, and is dropped if the client
-/// disconnects.
+/// disconnects. The final status reports the `warnings` of its queries.
 pub(super) fn respond_streaming<M, W>(
     proxy: &Proxy,
+    warnings: QueryWarnings,
     work: impl FnOnce(ResponseSender<M>) -> W,
 ) -> tonic::Response<MessageStream<M>>
 where
@@ -161,8 +175,12 @@ where
 {
     let (sender, receiver) = mpsc::channel(1);
     let omitted_spans = Arc::new(AtomicU64::new(0));
-    let response_sender =
-        ResponseSender { sender: sender.clone(), omitted_spans: Arc::clone(&omitted_spans) };
+    let warning = Arc::new(OnceLock::new());
+    let response_sender = ResponseSender {
+        sender: sender.clone(),
+        omitted_spans: Arc::clone(&omitted_spans),
+        warning: Arc::clone(&warning),
+    };
     let panics = proxy.metrics().panics.clone();
     let (proxy, work, started) = (proxy.clone(), work(response_sender), Instant::now());
     let task = async move {
@@ -171,13 +189,14 @@ where
             () = sender.closed() => Err(client_disconnected()),
         };
         proxy.record_query("trace", outcome_label(result.as_deref()), started);
+        let warning = join_warnings(warning.get().cloned().into_iter().chain(warnings.to_vec()));
         let final_status = match result {
             // Send the final status as an `Err` even on success, because that is how it can carry trailing
             // metadata.
             Ok(missing) => Status::with_metadata(
                 Code::Ok,
                 "",
-                partial_result_metadata(&missing, omitted_spans.load(Ordering::Relaxed)),
+                partial_result_metadata(&missing, omitted_spans.load(Ordering::Relaxed), warning.as_ref()),
             ),
             Err(error) => error_to_status(&error),
         };
@@ -204,18 +223,28 @@ where
 /// The error of `work`, as a gRPC status.
 pub(super) async fn respond_unary<M>(
     proxy: &Proxy,
+    context: &RequestContext,
     work: impl Future<Output = Result<(M, Vec<MissingShard>), Error>>,
+) -> Result<tonic::Response<M>, Status> {
+    let work = async { work.await.map(|(message, missing)| (message, missing, context.warning())) };
+    respond_with_warning(proxy, work).await
+}
+
+/// Like [`respond_unary`], for work that also returns a warning.
+pub(super) async fn respond_with_warning<M>(
+    proxy: &Proxy,
+    work: impl Future<Output = Result<(M, Vec<MissingShard>, Option<String>), Error>>,
 ) -> Result<tonic::Response<M>, Status> {
     let started = Instant::now();
     let result = work.await;
     proxy.record_query(
         "trace",
-        outcome_label(result.as_ref().map(|(_, missing)| missing.as_slice())),
+        outcome_label(result.as_ref().map(|(_, missing, _)| missing.as_slice())),
         started,
     );
-    let (message, missing) = result.map_err(|error| error_to_status(&error))?;
+    let (message, missing, warning) = result.map_err(|error| error_to_status(&error))?;
     let mut response = tonic::Response::new(message);
-    *response.metadata_mut() = partial_result_metadata(&missing, 0);
+    *response.metadata_mut() = partial_result_metadata(&missing, 0, warning.as_ref());
     Ok(response)
 }
 

@@ -4,6 +4,7 @@
 
 mod conditions;
 mod convert;
+mod dependencies;
 mod envelope;
 mod filter;
 mod json_model;
@@ -32,7 +33,7 @@ pub(super) fn routes() -> Router<Proxy> {
         .bind(&routes::jaeger::OPERATIONS, boxed(services::list_operations))
         .bind(&routes::jaeger::SEARCH, boxed(search::find_traces))
         .bind(&routes::jaeger::TRACE, boxed_with_path(search::get_trace))
-        .bind(&routes::jaeger::DEPENDENCIES, boxed(search::get_dependencies))
+        .bind(&routes::jaeger::DEPENDENCIES, boxed(dependencies::get_dependencies))
         .bind(&routes::jaeger::TRANSFORM, transform::transform)
         .merge(v3::routes())
 }

@@ -36,5 +36,6 @@ pub(super) async fn pin_traces(call: ApiCall, params: PinParams) -> ApiResult<()
         DeletionSpec { start_ms, end_ms, pin_query: Some(query.to_owned()), ..DeletionSpec::default() };
     delete(call.proxy.engine(), tenant, &pins).await?;
     tracing::info!(%tenant, start_ms, end_ms, query, "pinned traces");
-    Ok(TypedReply::no_content())
+    let warning = call.proxy.engine().federation().local_only_warning(tenant);
+    Ok(TypedReply::no_content().with_warning(warning))
 }

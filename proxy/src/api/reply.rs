@@ -22,7 +22,7 @@ const MISSING_CLUSTERS_HEADER: &str = "x-tricord-missing-clusters";
 /// Contains the number of spans omitted from truncated traces.
 const MISSING_SPANS_HEADER: &str = "x-tricord-missing-spans";
 /// Contains one warning, in the formats that have no place for warnings.
-pub(super) const WARNING_HEADER: &str = "x-tricord-warning";
+const WARNING_HEADER: &str = "x-tricord-warning";
 const MAX_WARNING_HEADERS: usize = 5;
 const MAX_WARNING_HEADER_CHARS: usize = 400;
 /// Prometheus' warning for a list that was truncated by `limit`.

@@ -29,6 +29,11 @@ impl Default for ApiResponse {
     }
 }
 
+/// Joins warnings for a format that has only one message.
+pub(super) fn join_warnings(warnings: impl IntoIterator<Item = String>) -> Option<String> {
+    warnings.into_iter().reduce(|all, next| format!("{all}; {next}"))
+}
+
 impl ApiResponse {
     pub(super) fn json(value: &serde_json::Value) -> Self {
         Self::streamed("application/json", bytes_writer(value.to_string().into_bytes()))

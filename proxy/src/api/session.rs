@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use tricord_agent_control::CountSource;
+use tricord_correlation::Period;
 use tricord_proxy_engine::logql::LogQueryExecutor;
 use tricord_proxy_engine::traceql::TraceQueryExecutor;
 use tricord_proxy_engine::{Error, QueryContext};
@@ -38,6 +40,17 @@ pub(super) fn context_with_timeout(proxy: &Proxy, context: &RequestContext) -> R
 }
 
 impl Proxy {
+    /// Returns the warning for a response that counts the spans of `range`, if the counts can be too low. Call it before
+    /// the query takes its permit.
+    pub(super) async fn sampling_warning(
+        &self,
+        context: &RequestContext,
+        source: CountSource,
+        range: Period,
+    ) -> Option<String> {
+        self.control_plane().sampling_warning(&context.tenants, source, range).await
+    }
+
     /// Returns the context for the queries of a request, with its `partial_response` applied.
     pub(super) fn query_context(&self, context: &RequestContext) -> QueryContext {
         let clusters = read_clusters(&context.params);
@@ -65,7 +78,8 @@ impl Proxy {
         &self,
         context: &RequestContext,
     ) -> Result<TraceQueryExecutor<'_>, Error> {
-        TraceQueryExecutor::start(self.engine(), self.query_context(context)).await
+        let query_context = self.query_context(context).with_warnings(context.warnings.clone());
+        TraceQueryExecutor::start(self.engine(), query_context).await
     }
 
     /// Runs a handler, and records its duration and outcome under `kind`.

@@ -76,6 +76,10 @@ impl<R> TypedReply<R> {
         Self { content: ReplyContent::Other(response), headers: Vec::new(), data_type: PhantomData }
     }
 
+    pub(super) fn with_warning(self, warning: Option<String>) -> Self {
+        Self { content: self.content.with_warning(warning), ..self }
+    }
+
     pub(super) fn with_header(mut self, name: HeaderName, value: impl ToString) -> Self {
         self.headers.push((name, value.to_string()));
         self
@@ -95,13 +99,20 @@ impl<R> MaybePartial for TypedReply<R> {
 }
 
 impl ReplyContent {
-    fn render(self, warning: Option<String>) -> Response {
+    fn with_warning(self, warning: Option<String>) -> Self {
         match self {
-            Self::Envelope(reply) => reply.with_warning(warning).into_response(),
+            Self::Envelope(reply) => Self::Envelope(reply.with_warning(warning)),
             Self::Other(mut response) => {
                 set_warning_headers(response.headers_mut(), &warning);
-                response
+                Self::Other(response)
             }
+        }
+    }
+
+    fn render(self, warning: Option<String>) -> Response {
+        match self.with_warning(warning) {
+            Self::Envelope(reply) => reply.into_response(),
+            Self::Other(response) => response,
         }
     }
 }

@@ -174,6 +174,7 @@ fn run_fragment(storage: &MemoryStorage, body: &FragmentBody) -> Result<Partial,
             names(series(query).iter().filter_map(|labels| labels.get(name).map(str::to_owned)).collect())
         }
         FragmentBody::Exemplars(_) => Partial::new(PartialBody::Exemplars(vec![])),
+        FragmentBody::Catalog(_) => Partial::new(PartialBody::Catalog(vec![])),
         FragmentBody::Metadata { .. } => {
             let entry =
                 |help: &str| ("up".to_owned(), MetricMetadata { help: help.into(), ..Default::default() });

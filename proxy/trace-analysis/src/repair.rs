@@ -1,11 +1,12 @@
 //! Corrects the parents in a loaded trace, if that requires spans that arrived separately.
 //!
-//! A span that is its own parent becomes a root, `pinpoint` restores call stacks that were split over several
-//! messages, and `rpc_id` reconnects the spans whose parents were lost. Each repair is a pure function of the
-//! spans. Nothing is stored, and the other spans keep their bytes.
+//! A span that is its own parent becomes a root, `shared_ids` separates the two spans of a Zipkin call, `pinpoint`
+//! restores call stacks that were split over several messages, and `rpc_id` reconnects the spans whose parents were
+//! lost. Each repair is a pure function of the spans. Nothing is stored, and the other spans keep their bytes.
 
 mod pinpoint;
 mod rpc_id;
+mod shared_ids;
 #[cfg(test)]
 mod tests;
 
@@ -28,6 +29,7 @@ const NO_PARENT: [u8; 8] = [0; 8];
 /// Protobuf field numbers in OTLP messages.
 const SCOPE_NAME: u32 = 1;
 const SPAN_PARENT_ID: u32 = 4;
+const SPAN_KIND: u32 = 6;
 const SPAN_ATTRIBUTES: u32 = 9;
 
 /// Repairs a trace, and adds the memory that this takes to its reservation. An empty `rpc_id_attribute` disables
@@ -43,8 +45,10 @@ pub async fn repair_trace(
 ) -> Result<(LoadedTrace, QueryResources), Error> {
     // The spans that a truncated trace omits are not lost.
     let attribute = if trace.omitted_spans == 0 { rpc_id_attribute.to_owned() } else { String::new() };
+    let has_repeated_ids = shared_ids::has_repeated_ids(&trace.spans);
     let may_change = |span: &&SpanRecord| {
-        is_own_parent(span)
+        has_repeated_ids
+            || is_own_parent(span)
             || pinpoint::is_pinpoint_span(span)
             || rpc_id::read_path(span, &attribute).is_some()
     };
@@ -66,6 +70,7 @@ pub async fn repair_trace(
 
 pub(crate) fn repair_spans(spans: &mut Vec<SpanRecord>, rpc_id_attribute: &str) {
     clear_self_parents(spans);
+    shared_ids::separate(spans);
     pinpoint::attach_events(spans);
     rpc_id::attach_orphans(spans, rpc_id_attribute);
 }

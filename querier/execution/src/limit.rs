@@ -119,7 +119,7 @@ impl LimitCutoff {
 
     /// Truncates log lines to the query's limit and updates the cutoff.
     pub(crate) fn trim_lines(&self, query: &LogLinesQuery, lines: &mut LogLines) {
-        let limit = query.limit as usize;
+        let limit = query.max_lines();
         lines.sort_and_truncate(limit, query.forward);
         let last = lines.lines.last().filter(|_| lines.lines.len() == limit);
         lower_cutoff(&self.time_ns, last.map(|line| direction_key(line.time_ns, query.forward)).as_ref());

@@ -1,5 +1,6 @@
 //! Evaluates log fragments: line queries, metric queries and stream lists.
 
+mod arrivals;
 mod lines;
 mod series;
 mod tagged_reader;
@@ -30,6 +31,7 @@ use tricord_wire::ErrorKind;
 
 use super::limit::LimitCutoff;
 use super::{Error, invalid};
+use arrivals::ArrivalScan;
 use lines::LineCollector;
 use series::SeriesAggregator;
 pub(super) use tagged_reader::TaggedReader;
@@ -50,8 +52,15 @@ impl PreparedLines {
         let mut pipeline = pipeline.map_err(|error| invalid(error.0))?;
 
         let LogLinesQuery { start_ns, end_ns, forward, .. } = *query;
-        let scan = LogsQuery { start_ns, end_ns, forward, ..build_scan(&log, &mut pipeline) };
-        Ok(Self { pipeline, scan })
+        let scan = match query.arrived {
+            Some(_) => LogsQuery {
+                matchers: vec![log.matchers],
+                reads: pipeline.required_columns(),
+                ..LogsQuery::default()
+            },
+            None => build_scan(&log, &mut pipeline),
+        };
+        Ok(Self { pipeline, scan: LogsQuery { start_ns, end_ns, forward, ..scan } })
     }
 }
 
@@ -64,6 +73,17 @@ pub(super) fn evaluate_lines(
     cutoff: &LimitCutoff,
 ) -> Result<Partial, Error> {
     let mut scan = prepared.scan.clone();
+    if let Some(filter) = query.arrived.as_deref() {
+        let mut arrivals = ArrivalScan::new(reader, scan, filter);
+        let result = arrivals.collect_lines(
+            &mut prepared.pipeline.clone(),
+            query.cursor,
+            fragment.limits.max_bytes,
+        )?;
+        let partial = build_partial(reader.store, arrivals.lines_read, PartialBody::LogLines(result));
+        return Ok(Partial { truncated: !arrivals.is_complete, ..partial });
+    }
+
     let cutoff_ns = cutoff.time_ns(query.forward);
     let mut collector =
         LineCollector::new(prepared.pipeline.clone(), query, fragment.limits.max_bytes, cutoff_ns);

@@ -47,7 +47,7 @@ pub(super) fn evaluate(
             ProfileResult::Totals(totals)
         }
         ProfileOperation::Merge { detail } => {
-            let merger = ProfileMerger::new(*detail).with_level_tracking(selector.tracks_levels);
+            let merger = ProfileMerger::new(*detail).with_weights(selector.level_weights.clone());
             let needs_spans = selector.has_span_filter();
             let mut visitor = MergeVisitor { merger, needs_spans, usage: &mut usage };
             reader.scan_profiles(selector, &mut visitor)?;

@@ -36,6 +36,7 @@ pub(super) use search::TraceSearch;
 use search::{ConditionMatcher, ScanResult, TraceMatcher, end_or_unbounded};
 use traceql::TraceqlMatcher;
 use tricord_storage::StoreReader;
+use tricord_storage::traces::SAMPLING_REACH_NS;
 
 /// Returns the spans of one trace. If the trace exceeds the byte limit, the partial has the spans that fit,
 /// and its stats have the total span count.
@@ -50,8 +51,12 @@ pub(super) fn by_id(
     // Reserve part of the limit for resources and scopes.
     let max_bytes = limits.max_bytes - limits.max_bytes / 16;
     let (spans, omitted_spans) = reader.trace_with_limit(&id, query.start_ns, end_ns, max_bytes)?;
-    let is_sampled_out =
-        spans.is_empty() && omitted_spans == 0 && reader.is_sampled_out(&id, query.start_ns, end_ns)?;
+
+    // Sampling may also have dropped a part of the trace, near the spans that remain.
+    let from_ns = spans.first().map_or(0, |span| span.start_ns.saturating_sub(SAMPLING_REACH_NS));
+    let until_ns = spans.last().map_or(u64::MAX, |span| span.start_ns.saturating_add(SAMPLING_REACH_NS));
+    let is_sampled_out = reader.is_sampled_out(&id, from_ns.max(query.start_ns), until_ns.min(end_ns))?;
+
     let result =
         ScanResult { spans: spans.len() as u64 + omitted_spans, items: spans, truncated: omitted_spans > 0 };
     let mut partial = build_partial(reader, result, PartialBody::Spans);
@@ -114,6 +119,7 @@ pub(super) fn traceql_series(
     cancelled: &AtomicBool,
 ) -> Result<Partial, Error> {
     let mut stats = query.scan(reader, cancelled)?;
+    stats.is_sampled_out = reader.has_scanned_sample();
     stats.bytes = reader.bytes_read();
     Ok(Partial { stats, ..Partial::new(PartialBody::SpanSeries(Default::default())) })
 }
@@ -124,6 +130,7 @@ pub(super) fn operation_stats(
     scan: &OperationScan,
     cancelled: &AtomicBool,
 ) -> Result<Partial, Error> {
+    scan.record_sampling(reader)?;
     let mut stats =
         if scan.query.is_summary { scan.summarize(reader)? } else { scan.scan(reader, cancelled)? };
     stats.bytes = reader.bytes_read();

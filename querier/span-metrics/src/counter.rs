@@ -1,18 +1,26 @@
 //! Counts the spans of one shard by period. A period's counts depend only on its own spans and those of the
-//! previous two periods, so a new primary computes the same result.
+//! periods that the WAL retains, so a new primary computes the same result. The exception is the service of a
+//! call that has no callee; see [`PeriodCounts::replaced_edges`].
 
+use std::hash::BuildHasher;
 use std::sync::Arc;
 
-use foldhash::{HashMap, HashMapExt};
+use foldhash::quality::FixedState;
+use foldhash::{HashMap, HashMapExt, HashSet};
 use tricord_model::captures::is_capture_resource;
 use tricord_model::codec::CodecError;
-use tricord_model::{ReceiptReader, SpanLinkReceipt, SpanView, SpansView, Tenant, TraceId};
-use tricord_storage::traces::receipts;
+use tricord_model::{
+    HeadSampling, ReceiptReader, SPAN_METRICS_ATTRIBUTE, SpanLinkReceipt, SpanView, SpansView, Tenant,
+    is_span_metrics_opt_out,
+};
+use tricord_storage::traces::{COLD_WRITE_MARKER, receipts};
 
+use super::directory::{KnownServices, ServiceDirectory};
 use super::durations::{BucketBounds, DurationHistogram, ExemplarSpan};
 use super::edge_key::GraphNode;
-use super::edges::{EdgeStats, ServiceGraph};
+use super::edges::{EdgeCounts, EdgeStats};
 use super::labels::{KeyBuffer, LabelKey};
+use super::pairing::ServiceGraph;
 use super::roots::{PendingSpan, RootResolver, RootSpan};
 use super::settings::SpanMetricsConfig;
 use super::span::{SpanFields, resource_attribute, resource_attributes};
@@ -21,8 +29,6 @@ use super::span::{SpanFields, resource_attribute, resource_attributes};
 const MAX_DEDUP_SPANS: usize = 1 << 21;
 /// OpenTelemetry's service name for spans that have none.
 const UNKNOWN_SERVICE: &str = "unknown_service";
-/// The resource attribute that a sender sets to `false` to exclude its spans from span metrics.
-const OPT_OUT_ATTRIBUTE: &str = "tricord.span_metrics";
 
 /// The settings for counting, with bucket bounds in nanoseconds.
 #[derive(Debug)]
@@ -48,6 +54,15 @@ pub struct PeriodCounts {
     pub(super) calls: HashMap<LabelKey, CallStats>,
     /// Keyed by client, server and connection type, followed by the namespaces and environments, if any.
     pub edges: HashMap<LabelKey, EdgeStats>,
+    /// The spans that are in no edge, keyed like `edges`.
+    pub(super) unpaired: HashMap<LabelKey, u64>,
+    /// The edges to virtual nodes whose calls were counted for a known service. A new primary may not know that
+    /// service and recount the calls for these edges, so their shards must recognize the period too.
+    pub(super) replaced_edges: HashSet<LabelKey>,
+    /// The number of traces in which only the root span has a sampling weight, plus the spans whose weight is ignored.
+    pub(super) root_sampled: u64,
+    /// The number of writes whose spans may have copies in cold storage.
+    pub(super) cold_writes: u64,
 }
 
 /// Counts the spans of a shard.
@@ -62,19 +77,45 @@ pub struct SpanCounter {
 #[derive(Debug, Default)]
 struct TenantCounter {
     calls: HashMap<LabelKey, CallStats>,
-    edges: ServiceGraph,
+    graph: ServiceGraph,
+    root_sampled: u64,
+    cold_writes: u64,
     /// Allocated only if `by_trace_root` is set.
     roots: Option<Box<RootResolver>>,
-    /// Hashes of the spans in this period and the previous one. The value is whether the span was last seen
-    /// in an odd period.
-    seen: HashMap<u64, bool>,
-    is_odd_period: bool,
+    /// The primary omits the spans that it has stored, but cannot see a copy that is still being written.
+    seen_spans: RecentHashes,
+    /// Receipts are not stored, so their hashes are kept for as long as their producer waits.
+    seen_receipts: RecentHashes,
+}
+
+/// Hashes for deduplication, each with the number of periods that have ended since it was last seen.
+#[derive(Debug, Default)]
+struct RecentHashes(HashMap<u64, u16>);
+
+impl RecentHashes {
+    /// Records a hash and returns whether it is new.
+    fn insert(&mut self, hash: u64) -> bool {
+        if self.0.len() >= MAX_DEDUP_SPANS {
+            return !self.0.contains_key(&hash);
+        }
+        self.0.insert(hash, 0).is_none()
+    }
+
+    /// Removes the hashes that were not seen in the last `periods` periods.
+    fn end_period(&mut self, periods: u16) {
+        self.0.retain(|_, age| {
+            *age += 1;
+            *age <= periods
+        });
+        self.0.shrink_to(2 * self.0.len());
+    }
 }
 
 /// The service and resource that the spans of one process share.
 struct SpanOrigin<'a> {
     node: Arc<GraphNode>,
     resource: &'a [u8],
+    resource_hash: u64,
     is_counted: bool,
 }
 
@@ -85,7 +126,7 @@ impl<'a> SpanOrigin<'a> {
             "service.namespace",
             "deployment.environment.name",
             "deployment.environment",
-            OPT_OUT_ATTRIBUTE,
+            SPAN_METRICS_ATTRIBUTE,
         ];
         let [service, namespace, environment, legacy_environment, opt_out] =
             resource_attributes(resource, keys);
@@ -95,9 +136,10 @@ impl<'a> SpanOrigin<'a> {
             namespace: namespace.unwrap_or_default().into(),
             environment: environment.or(legacy_environment).unwrap_or_default().into(),
         };
-        let is_counted =
-            opt_out.as_deref() != Some("false") && (config.count_captures || !is_capture_resource(resource));
-        Self { node: Arc::new(node), resource, is_counted }
+        let is_counted = !is_span_metrics_opt_out(opt_out.as_deref())
+            && (config.count_captures || !is_capture_resource(resource));
+        let resource_hash = FixedState::default().hash_one(resource);
+        Self { node: Arc::new(node), resource, resource_hash, is_counted }
     }
 }
 
@@ -122,12 +164,12 @@ impl CounterConfig {
 }
 
 /// Returns a span's duration and weight as an exemplar candidate.
-fn to_exemplar(view: &SpanView<'_>, span: &SpanFields<'_>) -> ExemplarSpan {
+fn to_exemplar(view: &SpanView<'_>, sampling: HeadSampling) -> ExemplarSpan {
     ExemplarSpan {
         duration_ns: view.end_ns.saturating_sub(view.start_ns),
         trace: view.trace_id,
         end_ms: (view.end_ns / 1_000_000) as i64,
-        weight: span.weight(&view.trace_id),
+        weight: sampling.weight(&view.trace_id),
     }
 }
 
@@ -158,18 +200,30 @@ impl SpanCounter {
         Ok(())
     }
 
-    /// Ends the current period and returns each tenant's counts.
-    pub fn end_period(&mut self) -> Vec<(Tenant, PeriodCounts)> {
+    /// Ends the current period and returns each tenant's counts. Producer spans wait for their consumers for at
+    /// most `late_periods` periods longer than other spans.
+    pub fn end_period(
+        &mut self,
+        late_periods: u8,
+        directory: &mut ServiceDirectory,
+    ) -> Vec<(Tenant, PeriodCounts)> {
         let config = Arc::clone(&self.config);
         let mut results = Vec::new();
         self.tenants.retain(|tenant, counter| {
-            let counts = counter.end_period(&config, &mut self.key);
-            if !(counts.calls.is_empty() && counts.edges.is_empty()) {
+            let counts = counter.end_period(late_periods, directory.tenant(tenant), &config, &mut self.key);
+            let has_no_spans =
+                counts.calls.is_empty() && counts.edges.is_empty() && counts.unpaired.is_empty();
+            if !has_no_spans || counts.root_sampled > 0 || counts.cold_writes > 0 {
                 results.push((tenant.clone(), counts));
             }
             !counter.is_empty()
         });
         results
+    }
+
+    /// Returns the number of producer spans that wait for consumers.
+    pub fn producer_count(&self) -> usize {
+        self.tenants.values().map(|counter| counter.graph.producer_count()).sum()
     }
 }
 
@@ -181,22 +235,28 @@ impl TenantCounter {
         config: &CounterConfig,
         key: &mut KeyBuffer,
     ) {
-        let span = SpanFields::parse(view.span);
-        if !self.mark_seen(span_hash(
-            &view.trace_id,
-            view.span_id,
-            view.start_ns ^ u64::from(span.kind) << 60,
-        )) {
+        // Spans that differ in more than their IDs are both stored, so both are counted.
+        let ids = (u128::from_le_bytes(view.trace_id.0), u64::from_le_bytes(view.span_id));
+        if !self.seen_spans.insert(FixedState::default().hash_one((origin.resource_hash, ids, view.span))) {
             return;
         }
 
+        let span = SpanFields::parse(view.span);
         key.begin(origin.node.name.as_bytes()).push(span.name).push(&[span.kind, span.status]);
         for name in &config.dimensions {
             let value = span.attribute(name).or_else(|| resource_attribute(origin.resource, name));
             key.push(value.unwrap_or_default().as_bytes());
         }
 
-        let exemplar = to_exemplar(view, &span);
+        let sampling = span.sampling();
+        let exemplar = to_exemplar(view, sampling);
+        let is_root_sampled = exemplar.weight > 1 && span.parent.is_none() && span.has_jaeger_sampler();
+        let is_rate_ignored =
+            sampling.keeps_all() && (span.has_nonzero_threshold() || span.has_jaeger_rate());
+        if is_root_sampled || is_rate_ignored {
+            self.root_sampled += 1;
+        }
+
         let bytes = view.span.len() as u64;
         if config.by_trace_root {
             let roots = self.roots.get_or_insert_default();
@@ -212,38 +272,40 @@ impl TenantCounter {
             record_call(&mut self.calls, key.key(), exemplar, bytes, &config.span_bounds);
         }
 
-        self.edges.add(view, &span, exemplar, &origin.node, &config.edge_bounds);
+        self.graph.add(view, &span, exemplar, &origin.node, &config.edge_bounds);
     }
 
     /// Counts a receipt, which records that a span in another trace consumed a message from a producer span
     /// in this shard.
     fn add_receipt(&mut self, receipt: &SpanLinkReceipt<'_>, config: &CounterConfig) {
-        let consumer_id = span_hash(&receipt.trace_id, receipt.span_id, receipt.start_ns);
-        if self.mark_seen(span_hash(&receipt.producer_trace_id, receipt.producer_span_id, consumer_id)) {
+        if *receipt == COLD_WRITE_MARKER {
+            self.cold_writes += 1;
+            return;
+        }
+
+        let producer = (receipt.producer_trace_id.0, receipt.producer_span_id);
+        let consumer = (receipt.trace_id.0, receipt.span_id, receipt.start_ns);
+        if self.seen_receipts.insert(FixedState::default().hash_one((producer, consumer))) {
             let service = if receipt.service.is_empty() { UNKNOWN_SERVICE } else { &receipt.service };
             let node = GraphNode {
                 name: service.into(),
                 namespace: Box::from(&*receipt.namespace),
                 environment: Box::from(&*receipt.environment),
             };
-            self.edges.add_receipt(receipt, Arc::new(node), &config.edge_bounds);
+            self.graph.add_receipt(receipt, Arc::new(node), &config.edge_bounds);
         }
     }
 
-    /// Records a span and returns `false` if it is a recent duplicate. Duplicates occur because clients retry
-    /// unacknowledged writes, possibly batched with other spans.
-    fn mark_seen(&mut self, id: u64) -> bool {
-        if self.seen.len() >= MAX_DEDUP_SPANS {
-            return !self.seen.contains_key(&id);
-        }
-        self.seen.insert(id, self.is_odd_period).is_none()
-    }
-
-    fn end_period(&mut self, config: &CounterConfig, buffer: &mut KeyBuffer) -> PeriodCounts {
-        let is_odd_period = self.is_odd_period;
-        self.seen.retain(|_, seen_in_odd| *seen_in_odd == is_odd_period);
-        self.seen.shrink_to(2 * self.seen.len());
-        self.is_odd_period = !is_odd_period;
+    fn end_period(
+        &mut self,
+        late_periods: u8,
+        known: &mut KnownServices,
+        config: &CounterConfig,
+        buffer: &mut KeyBuffer,
+    ) -> PeriodCounts {
+        self.seen_spans.end_period(1);
+        // A receipt can arrive one period before its producer.
+        self.seen_receipts.end_period(2 + u16::from(late_periods));
 
         let resolved = self.roots.as_deref_mut().map(RootResolver::end_period).unwrap_or_default();
         for (PendingSpan { key, span, bytes }, root) in resolved {
@@ -253,23 +315,21 @@ impl TenantCounter {
             }
             record_call(&mut self.calls, key.key(), span, bytes, &config.span_bounds);
         }
-        PeriodCounts {
-            calls: std::mem::take(&mut self.calls),
-            edges: self.edges.end_period(&config.edge_bounds),
-        }
+
+        let EdgeCounts { edges, unpaired, replaced_edges, .. } =
+            self.graph.end_period(usize::from(late_periods), known, &config.edge_bounds);
+        let root_sampled = std::mem::take(&mut self.root_sampled);
+        let cold_writes = std::mem::take(&mut self.cold_writes);
+        let calls = std::mem::take(&mut self.calls);
+        PeriodCounts { calls, edges, unpaired, replaced_edges, root_sampled, cold_writes }
     }
 
     fn is_empty(&self) -> bool {
-        self.seen.is_empty()
-            && self.edges.is_empty()
+        self.seen_spans.0.is_empty()
+            && self.seen_receipts.0.is_empty()
+            && self.graph.is_empty()
             && self.roots.as_deref().is_none_or(RootResolver::is_empty)
     }
-}
-
-/// Hashes the identity of a span for deduplication.
-fn span_hash(trace: &TraceId, span: [u8; 8], salt: u64) -> u64 {
-    let trace = trace.0.last_chunk().map_or(0, |id| u64::from_le_bytes(*id));
-    trace.rotate_left(32) ^ u64::from_le_bytes(span) ^ salt.wrapping_mul(0x9e37_79b9_7f4a_7c15)
 }
 
 fn record_call(

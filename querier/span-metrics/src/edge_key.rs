@@ -53,6 +53,14 @@ pub(super) fn build_key<'a>(
     buffer.key()
 }
 
+/// Returns the client, server and connection type from which [`build_key`] has built a key.
+pub(super) fn parse_key(key: &[u8]) -> ([&str; 3], [&str; 3], &str) {
+    let mut values = key_values(key);
+    let [client, server, connection, client_namespace, client_environment, namespace, environment] =
+        EDGE_LABELS.map(|_| values.next().unwrap_or_default());
+    ([client, client_namespace, client_environment], [server, namespace, environment], connection)
+}
+
 /// Returns a key without its scopes.
 pub(super) fn unscoped_key(key: &[u8]) -> LabelKey {
     let mut values = key_values(key).take(UNSCOPED_VALUES);

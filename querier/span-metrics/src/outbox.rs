@@ -8,13 +8,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use foldhash::HashMap;
-use tricord_model::{BatchWriter, IdempotencyKeys, Seq, ShardId, Tenant};
+use tricord_model::{BatchWriter, IdempotencyKeys, ROOT_SAMPLED_METRIC, Seq, ShardId, Tenant};
 use tricord_routing::ShardResolver;
 
 use super::counter::{CallStats, PeriodCounts};
 use super::edges::EdgeStats;
 use super::labels::{KeyBuffer, LabelKey, key_values};
-use super::series::{LabelSet, PartValues, SeriesNames, SeriesWriter, write_metadata};
+use super::series::{COLD_WRITES, LabelSet, PartValues, SeriesNames, SeriesWriter, write_metadata};
 use super::settings::SpanMetricsConfig;
 
 /// Number of periods for which an idle series still gets samples, so that its rate is 0 instead of absent.
@@ -33,6 +33,10 @@ const LABEL_SETS_PER_RESERVED_SET: usize = 8;
 const LABEL_SET_BYTES: u64 = 3 * 10_000;
 /// Approximate size of a label set's series in a batch, with the default buckets.
 const ENCODED_LABEL_SET_BYTES: usize = 6 << 10;
+/// The label of the outage series. Its value only selects the series' shard.
+const SLOT_LABEL: &str = "slot";
+/// Number of values of [`SLOT_LABEL`] to try for each shard of the cluster.
+const SLOTS_PER_SHARD: u32 = 16;
 /// A group of messages that are sent concurrently is complete when it reaches this size.
 pub const TARGET_GROUP_BYTES: usize = 1 << 20;
 
@@ -86,6 +90,8 @@ pub struct PeriodOutbox {
     period: u64,
     /// Number of delivered spans and calls that exceeded the label set limit.
     pub over_limit: u64,
+    /// If set, the messages with idle series also record an outage, preferably on one of these available shards.
+    pub outage_shards: Option<BTreeSet<ShardId>>,
 }
 
 /// A tenant's active label sets, each with the last period in which it had a span.
@@ -93,6 +99,7 @@ pub struct PeriodOutbox {
 struct ActiveLabelSets {
     calls: HashMap<LabelKey, u64>,
     edges: HashMap<LabelKey, u64>,
+    unpaired: HashMap<LabelKey, u64>,
 }
 
 /// Builds one batch for each destination shard.
@@ -259,6 +266,7 @@ impl PeriodOutbox {
             active: BTreeMap::new(),
             period: 0,
             over_limit: 0,
+            outage_shards: None,
         }
     }
 
@@ -276,9 +284,12 @@ impl PeriodOutbox {
         self.period += 1;
         let period = self.period;
         self.active.retain(|_, active| {
-            active.calls.retain(|_, last_active_period| *last_active_period + EVICT_AFTER_PERIODS > period);
-            active.edges.retain(|_, last_active_period| *last_active_period + EVICT_AFTER_PERIODS > period);
-            !(active.calls.is_empty() && active.edges.is_empty())
+            let mut is_active = false;
+            for sets in [&mut active.calls, &mut active.edges, &mut active.unpaired] {
+                sets.retain(|_, last_active_period| *last_active_period + EVICT_AFTER_PERIODS > period);
+                is_active |= !sets.is_empty();
+            }
+            is_active
         });
     }
 
@@ -367,6 +378,15 @@ impl PeriodOutbox {
             |key| service(key).into(),
             idle_hash.map(|_| (pending.len(), &no_edge)),
         );
+        let (unpaired, overflow_unpaired) = group_by_label_set(
+            pending.iter().map(|period| &period.counts.unpaired).enumerate(),
+            &mut active.unpaired,
+            &mut limits,
+            |count| *count,
+            |_| 1,
+            |key| service(key).into(),
+            idle_hash.map(|_| (pending.len(), &0_u64)),
+        );
         self.new_label_sets -= new_label_sets - limits.new_label_sets;
 
         let sets_per_shard = (calls.len() + edges.len()).div_ceil(shard_count.max(1) as usize);
@@ -382,9 +402,46 @@ impl PeriodOutbox {
             let batch = batches.batch_for(&set, part_values);
             SeriesWriter::new(&self.names, &set, batch).write_edge(part_values);
         }
+        for (key, part_values) in &unpaired {
+            let set = self.names.edge_labels(key);
+            let batch = batches.batch_for(&set, part_values);
+            SeriesWriter::new(&self.names, &set, batch).write_unpaired(part_values);
+        }
+
+        for (name, field) in [
+            (ROOT_SAMPLED_METRIC, (|counts| &counts.root_sampled) as fn(&PeriodCounts) -> &u64),
+            (COLD_WRITES, |counts| &counts.cold_writes),
+        ] {
+            let counts = pending.iter().map(|period| field(&period.counts)).enumerate();
+            let counts: Vec<(usize, &u64)> = counts.filter(|(_, count)| **count > 0).collect();
+            if !counts.is_empty() {
+                let set = LabelSet::new();
+                let batch = batches.batch_for(&set, &counts);
+                SeriesWriter::new(&self.names, &set, batch).write_warning(name, &counts);
+            }
+        }
+
+        if let Some(available) = self.outage_shards.as_ref().filter(|_| idle_hash.is_some()) {
+            let slot = (0..shard_count.saturating_mul(SLOTS_PER_SHARD)).find(|slot| {
+                let value = slot.to_string();
+                available.contains(&batches.shard_resolver.series(&[(SLOT_LABEL, value.as_str())]))
+            });
+            let set: LabelSet<'_> = vec![(SLOT_LABEL, slot.unwrap_or(0).to_string().into())];
+            let outage = [(pending.len(), &1_u64)];
+            let batch = batches.batch_for(&set, &outage);
+            SeriesWriter::new(&self.names, &set, batch).write_outages(&outage);
+        }
+
+        // These shards may get no series, but they record the period's hash.
+        for (part, period) in pending.iter().enumerate() {
+            for key in &period.counts.replaced_edges {
+                batches.batch_for(&self.names.edge_labels(key), &[(part, &no_edge)]);
+            }
+        }
 
         let (batches, shards_by_part) = batches.finish(outbox_indexes);
-        TenantMessage { tenant, batches, shards_by_part, over_limit: overflow_calls + overflow_edges }
+        let over_limit = overflow_calls + overflow_edges + overflow_unpaired;
+        TenantMessage { tenant, batches, shards_by_part, over_limit }
     }
 
     /// Removes the periods that all their destination shards have accepted. Each message comes with the
@@ -439,6 +496,35 @@ mod tests {
         let edges = &outbox.active[&Tenant::default()].edges;
         assert_eq!(edges.keys().filter(|key| key.starts_with(b"2")).count(), 6);
         assert_eq!(message.over_limit, 4);
+    }
+
+    #[test]
+    fn shard_of_a_replaced_edge_receives_the_period() {
+        let shards = |counts: PeriodCounts| {
+            let mut outbox = PeriodOutbox::new(&SpanMetricsConfig::default());
+            let tenant = Tenant::default();
+            outbox.pending.push(PendingPeriod { hash: 1, source: ShardId(0), end: Seq(1), tenant, counts });
+            let message = outbox.build_message(Tenant::default(), &[0], 64, None);
+            (message.batches.len(), message.shards_by_part)
+        };
+
+        let (mut replaced, mut recounted) = (PeriodCounts::default(), PeriodCounts::default());
+        replaced.replaced_edges.insert("web".as_bytes().into());
+        recounted.edges.insert("web".as_bytes().into(), EdgeStats::default());
+        assert_eq!(shards(replaced), shards(recounted));
+    }
+
+    #[test]
+    fn outage_is_recorded_on_an_available_shard() {
+        let mut outbox = PeriodOutbox::new(&SpanMetricsConfig::default());
+        assert!(outbox.build_message(Tenant::default(), &[], 64, Some(1)).batches.is_empty());
+
+        for shard in [ShardId(7), ShardId(40)] {
+            outbox.outage_shards = Some(BTreeSet::from([shard]));
+            let message = outbox.build_message(Tenant::default(), &[], 64, Some(1));
+            let shards: Vec<ShardId> = message.batches.iter().map(|(shard, _)| *shard).collect();
+            assert_eq!(shards, [shard]);
+        }
     }
 
     #[test]

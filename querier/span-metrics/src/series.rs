@@ -3,8 +3,8 @@
 use std::borrow::Cow;
 
 use tricord_model::{
-    BatchWriter, Exemplar, HumanDuration, Labels, METRIC_NAME, MetricKind, MetricMetadata, Sample,
-    SampleValue, SeriesData,
+    BatchWriter, Exemplar, HumanDuration, Labels, METRIC_NAME, MetricKind, MetricMetadata,
+    ROOT_SAMPLED_METRIC, Sample, SampleValue, SeriesData,
 };
 
 use super::counter::CallStats;
@@ -17,18 +17,35 @@ use super::settings::{Histograms, SpanMetricsConfig};
 const CALLS: &str = "traces_spanmetrics_calls_total";
 const SIZE: &str = "traces_spanmetrics_size_total";
 const LATENCY: &str = "traces_spanmetrics_latency";
+const OUTAGES: &str = "traces_spanmetrics_outage_intervals_total";
+pub(super) const COLD_WRITES: &str = "traces_spanmetrics_cold_writes_total";
 const REQUESTS: &str = "traces_service_graph_request_total";
 const FAILED: &str = "traces_service_graph_request_failed_total";
+const UNPAIRED: &str = "traces_service_graph_unpaired_spans_total";
 const CLIENT_SECONDS: &str = "traces_service_graph_request_client_seconds";
 const SERVER_SECONDS: &str = "traces_service_graph_request_server_seconds";
 
 /// Name, type, unit and help text of each metric family.
-const FAMILIES: [(&str, MetricKind, &str, &str); 7] = [
+const FAMILIES: [(&str, MetricKind, &str, &str); 11] = [
     (CALLS, MetricKind::Counter, "", "Spans by service, name, kind and status"),
     (SIZE, MetricKind::Counter, "bytes", "Size of spans"),
     (LATENCY, MetricKind::Histogram, "seconds", "Duration of spans"),
+    (
+        ROOT_SAMPLED_METRIC,
+        MetricKind::Counter,
+        "",
+        "Traces whose sampling rate only the root span records, and spans whose rate is invalid",
+    ),
+    (OUTAGES, MetricKind::Counter, "", "Intervals in which an unavailable shard delayed or lost counts"),
+    (COLD_WRITES, MetricKind::Counter, "", "Writes of spans that may have copies in cold storage"),
     (REQUESTS, MetricKind::Counter, "", "Requests from one service to another"),
     (FAILED, MetricKind::Counter, "", "Requests from one service to another that failed"),
+    (
+        UNPAIRED,
+        MetricKind::Counter,
+        "",
+        "Spans that are in no edge, because their counterpart did not arrive in time",
+    ),
     (CLIENT_SECONDS, MetricKind::Histogram, "seconds", "Duration of requests, as measured by the client"),
     (SERVER_SECONDS, MetricKind::Histogram, "seconds", "Duration of requests, as measured by the server"),
 ];
@@ -179,11 +196,26 @@ impl<'a> SeriesWriter<'a> {
             (&self.names.server_seconds, |edge| &edge.server),
         ] {
             let durations: Vec<_> = parts.iter().map(|(part, edge)| (*part, side(edge))).collect();
-            // A caller outside the system has no span, so it has no durations.
+            // A caller outside the system, or a callee that is down, has no span and no durations.
             if durations.iter().any(|(_, durations)| durations.count > 0) {
                 self.write_histogram(names, &durations);
             }
         }
+    }
+
+    /// Writes the number of spans that are in no edge.
+    pub(super) fn write_unpaired(&mut self, parts: &PartValues<'_, u64>) {
+        self.write_counter(UNPAIRED, parts, &[], |count| *count as f64);
+    }
+
+    /// Writes a counter that makes queries warn.
+    pub(super) fn write_warning(&mut self, name: &'static str, parts: &PartValues<'_, u64>) {
+        self.write_counter(name, parts, &[], |count| *count as f64);
+    }
+
+    /// Writes the number of intervals in which counts could not be delivered.
+    pub(super) fn write_outages(&mut self, parts: &PartValues<'_, u64>) {
+        self.write_counter(OUTAGES, parts, &[], |count| *count as f64);
     }
 
     fn write_histogram(&mut self, names: &'a HistogramNames, parts: &PartValues<'_, DurationHistogram>) {

@@ -2,8 +2,8 @@
 
 use std::borrow::Cow;
 
+use tricord_model::HeadSampling;
 use tricord_model::protobuf::{ProtoFields, attribute_text, key_and_value, messages, value_text};
-use tricord_model::{TraceId, span_weight};
 
 /// The values of `opentelemetry.proto.trace.v1.Span.SpanKind`.
 pub(super) mod kind {
@@ -20,6 +20,9 @@ const STATUS_ERROR: u8 = 2;
 const RESOURCE_ATTRIBUTES: u32 = 1;
 const SPAN_ATTRIBUTES: u32 = 9;
 const LINKS: u32 = 13;
+/// The attributes with a Jaeger sampler's type and parameter.
+const SAMPLER_ATTRIBUTES: [(&str, &str); 2] =
+    [("sampler.type", "sampler.param"), ("jaeger.sampler.type", "jaeger.sampler.param")];
 
 /// Attributes that identify the other end of a call. They are extracted during parsing because most call
 /// spans need them.
@@ -70,10 +73,11 @@ pub(super) struct SpanFields<'a> {
     message: &'a [u8],
     /// The encoded `KeyValue` of each [`PeerAttribute`].
     peers: [Option<&'a [u8]>; PEER_ATTRIBUTE_COUNT],
-    has_links: bool,
-    /// Whether the span may share its ID with the other end of its call, as Zipkin's spans do. Such spans are
-    /// recognized by their `network.local.address` attribute.
-    pub(super) may_share_id: bool,
+    pub(super) has_links: bool,
+    /// Whether the span has the attribute `network.local.address`.
+    pub(super) has_local_address: bool,
+    /// Whether the span may have a Jaeger sampler's parameter. It is not set for internal spans.
+    has_sampler_param: bool,
 }
 
 impl<'a> SpanFields<'a> {
@@ -90,7 +94,8 @@ impl<'a> SpanFields<'a> {
                     let (key, _) = key_and_value(pair);
                     match PeerAttribute::from_key(key) {
                         Some(peer) => span.peers[peer as usize] = Some(pair),
-                        None => span.may_share_id |= key == b"network.local.address",
+                        None if key.ends_with(b"sampler.param") => span.has_sampler_param = true,
+                        None => span.has_local_address |= key == b"network.local.address",
                     }
                 }
                 LINKS => span.has_links = true,
@@ -110,12 +115,41 @@ impl<'a> SpanFields<'a> {
         self.status == STATUS_ERROR
     }
 
-    /// Returns the number of spans that this span represents after head sampling.
-    pub(super) fn weight(&self, trace: &TraceId) -> u64 {
+    /// Returns the head sampling that the trace state records.
+    pub(super) fn sampling(&self) -> HeadSampling {
         if self.trace_state.is_empty() {
-            return 1;
+            return HeadSampling::default();
         }
-        span_weight(trace, std::str::from_utf8(self.trace_state).unwrap_or_default())
+        HeadSampling::from_trace_state(std::str::from_utf8(self.trace_state).unwrap_or_default())
+    }
+
+    /// Returns whether the trace state has a threshold other than 0, which may be invalid.
+    pub(super) fn has_nonzero_threshold(&self) -> bool {
+        if matches!(self.trace_state, b"" | b"ot=th:0") {
+            return false;
+        }
+
+        let mut members = self.trace_state.split(|byte| *byte == b',');
+        let own = members.find_map(|member| member.trim_ascii().strip_prefix(b"ot=")).unwrap_or_default();
+        let digits = own.split(|byte| *byte == b';').find_map(|field| field.strip_prefix(b"th:"));
+        digits.is_some_and(|digits| digits.is_empty() || digits.iter().any(|digit| *digit != b'0'))
+    }
+
+    /// Returns whether the span has the attributes of a Jaeger sampler, which only root spans get.
+    pub(super) fn has_jaeger_sampler(&self) -> bool {
+        SAMPLER_ATTRIBUTES.into_iter().any(|(key, _)| self.attribute(key).is_some())
+    }
+
+    /// Returns whether this is a root span with a Jaeger sampling rate other than 1, which may be invalid.
+    pub(super) fn has_jaeger_rate(&self) -> bool {
+        if self.parent.is_some() || !(self.has_sampler_param || self.kind == kind::INTERNAL) {
+            return false;
+        }
+
+        SAMPLER_ATTRIBUTES.into_iter().any(|(type_key, rate_key)| {
+            self.attribute(type_key).is_some_and(|sampler| sampler == "probabilistic")
+                && self.attribute(rate_key).is_some_and(|rate| rate.parse::<f64>() != Ok(1.0))
+        })
     }
 
     /// Returns an attribute as a string, or `None` if it is missing or empty.

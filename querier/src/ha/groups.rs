@@ -222,11 +222,21 @@ impl TargetGroups {
         saved
     }
 
-    /// Adds the groups that [`TargetGroups::to_saved`] returned.
-    pub(super) fn restore(&mut self, saved: BTreeMap<u64, SavedGroup>, last_claim_ms: i64) {
+    pub(super) fn clear_targets(&mut self) {
+        self.targets.clear();
+    }
+
+    /// Merges the groups that [`TargetGroups::to_saved`] returned. Adds targets only up to a total of `max_targets`.
+    pub(super) fn restore(
+        &mut self,
+        saved: BTreeMap<u64, SavedGroup>,
+        last_claim_ms: i64,
+        max_targets: usize,
+    ) {
         for (group, SavedGroup { grants, targets }) in saved {
             let state = TargetState::new(group, last_claim_ms);
-            self.targets.extend(targets.into_iter().map(|hash| (hash, state)));
+            let remaining = max_targets.saturating_sub(self.targets.len());
+            self.targets.extend(targets.into_iter().take(remaining).map(|hash| (hash, state)));
             self.merge(group, grants);
         }
     }

@@ -1,7 +1,7 @@
 //! Limits the memory of span metrics, which keep state for every span of the last two periods.
 //!
 //! The limit is enforced by ending periods early. Period ends are WAL entries, so the counts still depend only
-//! on the WAL, and no span goes uncounted.
+//! on the WAL, and no span goes uncounted. A period end also limits the longer wait of producer spans.
 
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -15,6 +15,8 @@ const PERIOD_DIVISOR: u64 = 16;
 const LOW_MEMORY_DIVISOR: u64 = 4;
 /// Uncounted spans stay in memory. They are counted when they reach the limit divided by this value.
 const UNREAD_DIVISOR: u64 = 64;
+/// Producer spans wait for this many periods longer than other spans, which is two minutes in total by default.
+const MAX_LATE_PERIODS: u64 = 7;
 
 /// Tracks the spans that this node has accepted as primary since they were last counted, and in this period.
 pub(crate) struct SpanLoad {
@@ -60,8 +62,19 @@ impl SpanLoad {
 
     /// Returns whether the current period must end before more spans are accepted.
     pub(crate) fn is_period_full(&self) -> bool {
+        self.period_spans.load(Ordering::Relaxed) >= self.period_span_limit()
+    }
+
+    fn period_span_limit(&self) -> u64 {
         let divisor = if self.is_memory_low.load(Ordering::Relaxed) { LOW_MEMORY_DIVISOR } else { 1 };
-        self.period_spans.load(Ordering::Relaxed) >= self.max_period_spans / divisor
+        self.max_period_spans / divisor
+    }
+
+    /// Returns the number of additional periods for which producer spans may wait, given the number that wait on
+    /// this node. It falls once they fill half a period, so that they add at most about one period's memory.
+    pub(crate) fn late_periods(&self, producer_count: usize) -> u8 {
+        let affordable = MAX_LATE_PERIODS * (self.period_span_limit() / 2) / producer_count.max(1) as u64;
+        affordable.min(MAX_LATE_PERIODS) as u8
     }
 
     /// Waits until spans should be counted or the period should end. Only one task may wait.
@@ -83,6 +96,12 @@ mod tests {
     use futures::FutureExt;
 
     use super::*;
+
+    #[test]
+    fn many_producers_wait_for_fewer_periods() {
+        let load = SpanLoad::new(100 * PERIOD_DIVISOR * STATE_BYTES_PER_SPAN);
+        assert_eq!([0, 50, 100, 400].map(|producers| load.late_periods(producers)), [7, 7, 3, 0]);
+    }
 
     #[test]
     fn is_due_when_bytes_are_unread_or_period_is_full() {

@@ -226,7 +226,7 @@ impl ReplicaVerifier {
         let responses = try_join_all(requests).await;
 
         self.busy_time += started.elapsed();
-        Ok(RangeChecksums(config.in_sync.iter().copied().zip(responses?).collect()))
+        Ok(RangeChecksums::new(config.in_sync.iter().copied().zip(responses?).collect()))
     }
 
     fn request(&self, config: &ShardConfig, node: NodeId, start_ms: i64) -> pb::ChecksumRequest {

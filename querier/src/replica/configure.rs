@@ -158,7 +158,7 @@ impl ReplicaManager {
     pub(super) async fn apply_shard_config(self: &Arc<Self>, config: &ShardConfig, min_insync: usize) {
         let handle = match self.shard(config.shard) {
             Some(handle) => handle,
-            None => match self.create_shard(config.shard, config.epoch).await {
+            None => match self.create_shard(config.clone()).await {
                 Ok(handle) => handle,
                 Err(error) => {
                     tracing::error!(shard = config.shard.0, %error, "cannot create shard");
@@ -180,13 +180,15 @@ impl ReplicaManager {
             return;
         }
 
+        // The shards that wait for a thread of `EPOCH_POOL` then share the next write of the map file.
+        self.map_file.merge_config(config);
+
         let _message_guard = handle.message_lock.lock().await;
         tracing::debug!(
             shard = config.shard.0, epoch = config.epoch.0, current_epoch = current_epoch.0, primary = ?config.primary,
             in_sync = ?config.in_sync, joining = ?config.joining, "shard configuration changed"
         );
-        if let Err(error) =
-            self.store_epoch(&handle, config.epoch, Some((to_replica_config(config), min_insync))).await
+        if let Err(error) = self.store_epoch(&handle, config.epoch, Some((config.clone(), min_insync))).await
         {
             tracing::error!(shard = config.shard.0, %error, "cannot store an epoch");
         }
@@ -196,12 +198,13 @@ impl ReplicaManager {
     /// epoch and be mistaken for a replica that this node held earlier.
     async fn create_shard(
         self: &Arc<Self>,
-        shard: ShardId,
-        epoch: Epoch,
+        config: ShardConfig,
     ) -> Result<Arc<ReplicaHandle>, storage::Error> {
+        let ShardConfig { shard, epoch, .. } = config;
         let replicas = self.clone();
         blocking(move || {
             let boot_epoch = replicas.store.stored_epoch(shard);
+            replicas.persist_config(&config);
             replicas.store.create_shard(shard)?;
             replicas.store.store_epoch(shard, epoch)?;
             Ok(replicas.host_shard_with_epoch(shard, boot_epoch))
@@ -209,16 +212,17 @@ impl ReplicaManager {
         .await
     }
 
-    /// Durably stores an epoch, then applies its configuration if `view` is set. The caller must hold the
+    /// Durably stores an epoch, then applies its configuration if `config` is set. The caller must hold the
     /// shard's `message_lock`.
     pub(super) async fn store_epoch(
         self: &Arc<Self>,
         handle: &Arc<ReplicaHandle>,
         epoch: Epoch,
-        view: Option<(ReplicaConfig, usize)>,
+        config: Option<(ShardConfig, usize)>,
     ) -> Result<(), storage::Error> {
         let replicas = self.clone();
         let handle = handle.clone();
+        let view = config.as_ref().map(|(config, min_insync)| (to_replica_config(config), *min_insync));
         EPOCH_POOL
             .run(move || {
                 let _append_guard = handle.append_lock.lock();
@@ -226,6 +230,9 @@ impl ReplicaManager {
                     replicas.with_machine(&handle, |machine, now_ms| machine.step_down(now_ms, view));
                 }
                 if handle.inspect_machine(ShardStateMachine::stored_epoch) < epoch {
+                    if let Some((config, _)) = &config {
+                        replicas.persist_config(config);
+                    }
                     replicas.store.store_epoch(handle.id, epoch)?;
                 }
 

@@ -43,17 +43,7 @@ mod tests {
     /// Checks whether node 1 is ready. Nodes are numbered from 1 in the order of `addresses`.
     #[track_caller]
     fn check(addresses: &[&str], in_sync: &[u64], expected: bool) {
-        let node = |(id, address): (u64, &&str)| NodeInfo {
-            id: NodeId(id),
-            role: NodeRole::Querier,
-            rpc: (*address).to_owned(),
-            http: String::new(),
-            zone: String::new(),
-            version: String::new(),
-            alive: true,
-            draining: false,
-            demotion: None,
-        };
+        let node = |(id, address): (u64, &&str)| NodeInfo::querier(NodeId(id), address);
         let nodes = (1..).zip(addresses).map(node).collect();
 
         let in_sync: Vec<NodeId> = in_sync.iter().copied().map(NodeId).collect();

@@ -2,9 +2,6 @@
 //! from data nodes, and recovering a lost metadata group. During a recovery, the data nodes confirm that the
 //! old group is gone and ensure that only one new group is formed.
 
-use std::fs;
-use std::io;
-use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -12,7 +9,6 @@ use parking_lot::Mutex;
 use prost::Message;
 use tricord_metadata_client::convert;
 use tricord_model::ShardId;
-use tricord_replication::ReplicaConfig;
 use tricord_routing::{ShardConfig, ShardMap};
 use tricord_runtime::blocking;
 use tricord_wire::proto::datanode as pb;
@@ -23,9 +19,6 @@ use super::ReplicaManager;
 /// Time after which another client may take over a recovery claim.
 const CLAIM_TTL: Duration = Duration::from_secs(60);
 
-/// File that keeps the newest shard map across restarts. It contains a CRC32C checksum followed by the
-/// protobuf message.
-const MAP_FILE: &str = "shard-map";
 /// Minimum interval between writes of the map file.
 const PERSIST_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -50,29 +43,13 @@ impl RecoveryClaim {
     }
 }
 
-/// Reads the encoded shard map from a node's directory. Returns an empty vector if the file is missing or
-/// corrupt.
-pub(crate) fn read_map(dir: &Path) -> Vec<u8> {
-    let bytes = fs::read(dir.join(MAP_FILE)).unwrap_or_default();
-    match bytes.split_first_chunk::<4>() {
-        Some((crc, map)) if u32::from_be_bytes(*crc) == crc32c::crc32c(map) => map.to_vec(),
-        _ => Vec::new(),
-    }
-}
-
-fn write_map(dir: &Path, map: &[u8]) -> io::Result<()> {
-    let crc = crc32c::crc32c(map).to_be_bytes();
-    tricord_file_io::replace(&dir.join(MAP_FILE), &[&crc, map].concat())
-}
-
 impl ReplicaManager {
-    /// Persists each new shard map until shutdown, and once more at shutdown, because the handovers of
-    /// stopping nodes change the map.
-    pub(super) async fn persist_maps(self: Arc<Self>, dir: PathBuf) {
+    /// Persists each new shard map until shutdown, and once more at shutdown.
+    pub(super) async fn persist_maps(self: Arc<Self>) {
         let mut maps = self.cluster.subscribe();
         loop {
             maps.mark_unchanged();
-            self.persist_current_map(&dir).await;
+            self.persist_current_map().await;
             let next = async {
                 tokio::time::sleep(PERSIST_INTERVAL).await;
                 maps.changed().await
@@ -82,32 +59,25 @@ impl ReplicaManager {
                 changed = next => if changed.is_err() { return },
             }
         }
-        self.persist_current_map(&dir).await;
+        self.persist_current_map().await;
     }
 
-    /// Writes the current map to disk, including configurations that this node has applied but the map does
-    /// not show yet.
-    async fn persist_current_map(&self, dir: &Path) {
-        let mut map = ShardMap::clone(&self.cluster.map());
-        if map.version == 0 || map.cluster_id != self.cluster_id {
-            return;
-        }
+    async fn persist_current_map(self: &Arc<Self>) {
+        self.merge_current_map();
+        let replicas = self.clone();
+        blocking(move || replicas.map_file.save()).await;
+    }
 
-        for handle in self.handles() {
-            let view = handle.inspect_machine(|machine| machine.view().clone());
-            if let Some(config) =
-                map.shards.get_mut(handle.id.0 as usize).filter(|config| config.epoch < view.epoch)
-            {
-                let ReplicaConfig { epoch, primary, in_sync, joining } = view;
-                *config = ShardConfig { shard: handle.id, epoch, primary, in_sync, joining };
-            }
-        }
+    /// Saves a shard's configuration. Must be called before its epoch is stored. Blocks on disk I/O.
+    pub(super) fn persist_config(&self, config: &ShardConfig) {
+        self.merge_current_map();
+        self.map_file.save_config(config);
+    }
 
-        let map = convert::map_to_proto(&map).encode_to_vec();
-        let dir = dir.to_owned();
-        if let Err(error) = blocking(move || write_map(&dir, &map)).await {
-            tracing::warn!(%error, "cannot persist the shard map");
-        }
+    /// Adds the current shard map to the map file in memory, and returns the result.
+    fn merge_current_map(&self) -> Arc<ShardMap> {
+        let map = self.cluster.map();
+        if map.cluster_id == self.cluster_id { self.map_file.merge(&map) } else { map }
     }
 
     /// Acquires the recovery claim if `request.claim` is set, and adds this node's view of the cluster to
@@ -127,7 +97,7 @@ impl ReplicaManager {
 
         status.cluster_id.clone_from(&self.cluster_id);
         status.map_age_ms = u64::try_from(self.cluster.map_age().as_millis()).unwrap_or(u64::MAX);
-        status.map = convert::map_to_proto(&self.cluster.map()).encode_to_vec().into();
+        status.map = convert::map_to_proto(&self.merge_current_map()).encode_to_vec().into();
 
         for replica in &mut status.replicas {
             let Some(handle) = self.shard(ShardId(replica.shard)) else { continue };
@@ -151,18 +121,5 @@ mod tests {
         claim.acquire("a").unwrap();
         claim.acquire("a").unwrap();
         assert_eq!(claim.acquire("b").unwrap_err().kind, ErrorKind::Conflict);
-    }
-
-    #[test]
-    fn ignores_corrupt_map_file() {
-        let dir = tempfile::tempdir().unwrap();
-        assert!(read_map(dir.path()).is_empty());
-        write_map(dir.path(), b"a map").unwrap();
-        assert_eq!(read_map(dir.path()), b"a map");
-        let file = dir.path().join(MAP_FILE);
-        let mut bytes = fs::read(&file).unwrap();
-        bytes[6] ^= 1;
-        fs::write(&file, bytes).unwrap();
-        assert!(read_map(dir.path()).is_empty());
     }
 }

@@ -1,9 +1,10 @@
 //! The primary side of replication: sends WAL entries to followers.
 //!
 //! Each peer has two send loops, one for the shards in which it is in sync and one for the shards in which it
-//! is catching up. Catching up therefore never delays an acknowledgement. One message batches the entries of
+//! is catching up, so an acknowledgement never waits for a backlog. One message batches the entries of
 //! all shards for a peer. A peer can have several messages in flight, but each shard has at most one.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize};
 use std::time::Duration;
@@ -11,7 +12,7 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::timeout;
-use tricord_model::{Epoch, NodeId, Seq};
+use tricord_model::{Epoch, NodeId, Seq, ShardId};
 use tricord_replication::{AckResult, AppendAck, HeartbeatSender, LogPosition, SendPlan};
 use tricord_runtime::blocking;
 use tricord_wire::proto::datanode as pb;
@@ -20,9 +21,12 @@ use super::{ReplicaHandle, ReplicaManager};
 use tricord_storage::WalEntry;
 
 /// Payload size at which no more shards are added to a message.
-const MAX_MESSAGE_BYTES: usize = 8 << 20;
+const MAX_IN_SYNC_MESSAGE_BYTES: usize = 8 << 20;
+const MAX_CATCH_UP_MESSAGE_BYTES: usize = 1 << 20;
 /// Payload limit for one shard within a message.
 const MAX_SHARD_BYTES: usize = 2 << 20;
+/// The initial limit for a shard that is catching up.
+const MIN_CATCH_UP_SHARD_BYTES: usize = 128 << 10;
 /// Maximum number of messages in flight to one peer, for each of the two send loops.
 const MAX_IN_SYNC_MESSAGES: usize = 8;
 const MAX_CATCH_UP_MESSAGES: usize = 2;
@@ -51,6 +55,29 @@ impl PeerState {
     pub(super) fn wake(&self) {
         self.in_sync_notify.notify_one();
         self.catch_up_notify.notify_one();
+    }
+}
+
+/// The payload limit of a shard that is catching up. The peer's other shards share its WAL, and their writes wait
+/// while it applies a message. The limit therefore starts low, and doubles whenever the backlog does not shrink.
+struct CatchUpLimit {
+    max_bytes: usize,
+    backlog_entries: u64,
+}
+
+impl Default for CatchUpLimit {
+    fn default() -> Self {
+        Self { max_bytes: MIN_CATCH_UP_SHARD_BYTES, backlog_entries: u64::MAX }
+    }
+}
+
+impl CatchUpLimit {
+    /// Returns the limit for a message to a peer that lacks `backlog_entries`.
+    fn update(&mut self, backlog_entries: u64) -> usize {
+        if backlog_entries >= std::mem::replace(&mut self.backlog_entries, backlog_entries) {
+            self.max_bytes = (2 * self.max_bytes).min(MAX_SHARD_BYTES);
+        }
+        self.max_bytes
     }
 }
 
@@ -85,9 +112,10 @@ impl ReplicaManager {
 
     async fn send_loop(self: Arc<Self>, peer: Arc<PeerState>, for_in_sync: bool, max_in_flight: usize) {
         let permits = Arc::new(Semaphore::new(max_in_flight));
+        let mut limits = BTreeMap::new();
         loop {
             let Ok(permit) = permits.clone().acquire_owned().await else { return };
-            let appends = self.collect_appends(&peer, for_in_sync).await;
+            let appends = self.collect_appends(&peer, for_in_sync, &mut limits).await;
             if appends.is_empty() {
                 let woken = if for_in_sync {
                     peer.in_sync_notify.notified()
@@ -110,11 +138,18 @@ impl ReplicaManager {
     }
 
     /// Collects the pending entries of all shards for a peer, up to the message size limit.
-    async fn collect_appends(self: &Arc<Self>, peer: &Arc<PeerState>, for_in_sync: bool) -> Vec<ShardAppend> {
+    async fn collect_appends(
+        self: &Arc<Self>,
+        peer: &Arc<PeerState>,
+        for_in_sync: bool,
+        limits: &mut BTreeMap<ShardId, CatchUpLimit>,
+    ) -> Vec<ShardAppend> {
+        let max_message_bytes =
+            if for_in_sync { MAX_IN_SYNC_MESSAGE_BYTES } else { MAX_CATCH_UP_MESSAGE_BYTES };
         let mut appends = Vec::new();
         let mut bytes = 0;
         for handle in self.handles() {
-            if bytes >= MAX_MESSAGE_BYTES {
+            if bytes >= max_message_bytes {
                 peer.wake();
                 break;
             }
@@ -124,23 +159,31 @@ impl ReplicaManager {
                 let plan = (in_sync == for_in_sync)
                     .then(|| state.machine.next_message(now_ms, peer.node))
                     .flatten()?;
-                let has_entries = plan.last > plan.previous.seq;
-                let entries = if has_entries {
-                    state.tail.entries_after(plan.previous.seq, MAX_SHARD_BYTES)
+                let backlog_entries = plan.last.0.saturating_sub(plan.previous.seq.0);
+                let max_bytes = match for_in_sync {
+                    true => MAX_SHARD_BYTES,
+                    false => limits.entry(handle.id).or_default().update(backlog_entries),
+                };
+                let entries = if backlog_entries > 0 {
+                    state.tail.entries_after(plan.previous.seq, max_bytes)
                 } else {
                     Some(vec![])
                 };
-                Some((plan, entries))
+                Some((plan, max_bytes, entries))
             });
 
-            let Some((plan, entries)) = plan else { continue };
+            let Some((plan, max_bytes, entries)) = plan else { continue };
             let entries = match entries {
                 Some(entries) => entries,
-                None => match self.read_from_wal(&handle, &plan, peer.node).await {
+                None => match self.read_from_wal(&handle, &plan, peer.node, max_bytes).await {
                     Some(entries) => entries,
                     None => continue,
                 },
             };
+
+            if entries.last().is_none_or(|entry| entry.seq == plan.last) {
+                limits.remove(&handle.id);
+            }
 
             bytes += entries.iter().map(|entry| entry.payload.len()).sum::<usize>();
             appends.push(ShardAppend { handle, plan, entries });
@@ -155,11 +198,12 @@ impl ReplicaManager {
         handle: &Arc<ReplicaHandle>,
         plan: &SendPlan,
         to: NodeId,
+        max_bytes: usize,
     ) -> Option<Vec<WalEntry>> {
         let store = self.store.clone();
         let shard = handle.id;
         let after = plan.previous.seq;
-        let read = blocking(move || store.entries(shard, after, MAX_SHARD_BYTES)).await;
+        let read = blocking(move || store.entries(shard, after, max_bytes)).await;
 
         let ticket = plan.ticket;
         match read {
@@ -252,5 +296,17 @@ fn ack_from_proto(ack: &pb::ShardAck) -> AppendAck {
         result,
         durable: LogPosition { seq: Seq(ack.durable_seq), epoch: Epoch(ack.durable_epoch) },
         committed: Seq(ack.committed_seq),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn catch_up_limit_grows_only_until_the_backlog_shrinks() {
+        let mut limit = CatchUpLimit::default();
+        let limits_kib = [900, 800, 850, 850, 700, 800, 900, 1000].map(|backlog| limit.update(backlog) >> 10);
+        assert_eq!(limits_kib, [128, 128, 256, 512, 512, 1024, 2048, 2048]);
     }
 }

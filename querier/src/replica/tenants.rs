@@ -25,7 +25,12 @@ impl TenantSeriesCache {
         match &*last {
             Some((counted_at, tenants)) if counted_at.elapsed() < COUNT_INTERVAL => tenants.clone(),
             _ => {
-                let tenants = count_series(replicas);
+                let mut tenants = count_series(replicas);
+                if tenants.len() > Tenant::MAX_REPORTED {
+                    tenants.sort_by_key(|usage| std::cmp::Reverse(usage.series));
+                    tenants.truncate(Tenant::MAX_REPORTED);
+                }
+
                 let gauges = &replicas.metrics.tenant_series;
                 gauges.clear();
                 for usage in tenants.iter().filter(|usage| usage.series > 0) {
@@ -40,6 +45,12 @@ impl TenantSeriesCache {
 }
 
 impl ReplicaManager {
+    /// Returns a page of the tenants in the shards for which this node is primary, in order and starting after a name.
+    pub(crate) fn list_tenants(&self, after: &str) -> Vec<String> {
+        let names = count_series(self).into_iter().map(|usage| usage.tenant);
+        names.filter(|name| name.as_str() > after).take(Tenant::MAX_REPORTED).collect()
+    }
+
     /// Rejects a tenant, or one of its archives, after the grace period of its deletion.
     pub(crate) fn check_not_deleted(&self, tenant: &Tenant) -> Result<(), Error> {
         self.cluster
@@ -49,6 +60,7 @@ impl ReplicaManager {
     }
 }
 
+/// Returns all tenants, sorted by name.
 fn count_series(replicas: &ReplicaManager) -> Vec<TenantUse> {
     let now_ms = replicas.now_ms();
     let mut series = foldhash::HashMap::default();
@@ -66,10 +78,5 @@ fn count_series(replicas: &ReplicaManager) -> Vec<TenantUse> {
 
     let tenant =
         |(name, series): (&str, u64)| TenantUse { tenant: name.to_owned(), series, ..TenantUse::default() };
-    let mut tenants: Vec<TenantUse> = by_owner.into_iter().map(tenant).collect();
-    if tenants.len() > Tenant::MAX_REPORTED {
-        tenants.sort_by_key(|usage| std::cmp::Reverse(usage.series));
-        tenants.truncate(Tenant::MAX_REPORTED);
-    }
-    tenants
+    by_owner.into_iter().map(tenant).collect()
 }

@@ -4,8 +4,10 @@
 mod backup;
 mod checksums;
 mod corruption;
+mod ha_elections;
 mod mixed_versions;
 mod snapshots;
+mod stale_markers;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -426,19 +428,48 @@ async fn last_replica_serves_only_stale_reads() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn persists_latest_map_at_shutdown() {
+async fn map_file_has_the_configuration_of_every_stored_epoch() {
     let dir = TempDir::new().unwrap();
     let cluster = ClusterHandle::fixed(shard_map(1, &[1], &[], 1, 1));
-    let first = start(&cluster, dir.path(), 1).await;
-    let persisted_epoch = || {
-        let map = read_map(&dir.path().join("node-1/querier"));
-        EncodedMap::decode(map.as_slice()).unwrap().shards.iter().map(|shard| shard.epoch).max()
+    let persisted = || {
+        let map = EncodedMap::decode(read_map(&dir.path().join("node-1/querier")).as_slice()).unwrap();
+        (map.version, map.shards.first().map_or(0, |config| config.epoch))
     };
-    wait_until(|| persisted_epoch() == Some(1)).await;
-    assert!(cluster.set_map(shard_map(2, &[1], &[], 1, 1)));
-    wait_until(|| first.replicas.store.stored_epoch(ShardId(0)) == Epoch(2)).await;
-    first.stop().await.unwrap();
-    wait_until(|| persisted_epoch() == Some(2)).await;
+    let querier = start(&cluster, dir.path(), 1).await;
+    must_write(&cluster, 0, 0).await;
+    assert_eq!(persisted(), (1_000, 1));
+
+    // A map file that cannot be written does not prevent an epoch change.
+    let staged = dir.path().join("node-1/querier/shard-map.new");
+    std::fs::create_dir(&staged).unwrap();
+    querier.replicas.apply_shard_config(&shard_map(2, &[1], &[], 1, 1).shards[0], 1).await;
+    assert_eq!(querier.replicas.store.stored_epoch(ShardId(0)), Epoch(2));
+    std::fs::remove_dir(&staged).unwrap();
+
+    // The response to a proposal has a configuration that is in no map yet.
+    let handover = shard_map(3, &[2], &[1], 1, 1);
+    querier.replicas.apply_shard_config(&handover.shards[0], 1).await;
+    assert_eq!(persisted(), (1_000, 3));
+
+    // A configuration that is still waiting is part of the next write.
+    let handle = querier.replicas.shard(ShardId(0)).unwrap();
+    let message_guard = handle.message_lock.lock().await;
+    let waiting = shard_map(4, &[2], &[1], 1, 1);
+    assert!(
+        futures::FutureExt::now_or_never(querier.replicas.apply_shard_config(&waiting.shards[0], 1))
+            .is_none()
+    );
+    querier.replicas.map_file.save();
+    assert_eq!(persisted(), (1_000, 4));
+    drop(message_guard);
+    drop(handle);
+    kill(&cluster, querier, 1).await;
+
+    // A later map is saved by the time of the shutdown, but does not replace the newer configuration.
+    let querier = start(&cluster, dir.path(), 1).await;
+    assert!(cluster.set_map(ShardMap { version: 1_001, ..shard_map(1, &[1], &[], 1, 1) }));
+    querier.stop().await.unwrap();
+    wait_until(|| persisted() == (1_001, 4)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -467,8 +498,10 @@ async fn rejects_misdirected_and_malformed_requests() {
     let querier = start(&cluster, dir.path(), 1).await;
     must_write(&cluster, 0, 0).await;
     let service = querier.service();
-    let other_cluster = pb::WriteRequest { cluster_id: "other".to_owned(), ..pb::WriteRequest::default() };
-    assert_eq!(service.write(other_cluster).await.unwrap_err().kind, ErrorKind::Invalid);
+    let other_cluster =
+        pb::WriteRequest { cluster_id: "01234567-secret".to_owned(), ..pb::WriteRequest::default() };
+    let error = service.write(other_cluster).await.unwrap_err();
+    assert!(error.kind == ErrorKind::Invalid && error.message.ends_with("not 01234567"), "{error}");
     let batch = Batch::default().encode();
     let stale = pb::WriteRequest {
         cluster_id: "test".to_owned(),

@@ -8,10 +8,19 @@ use tricord_model::{Seq, Tenant};
 use super::{AppendOutcome, ShardWriter, WalWakeGuard, WriteJob};
 use crate::replica::ReplicaHandle;
 
+/// The end of a shard's current period.
+pub(crate) struct SpanPeriodEnd {
+    pub(crate) handle: Arc<ReplicaHandle>,
+    /// The end of the shard's last delivered period.
+    pub(crate) delivered_seq: Seq,
+    /// The number of additional periods for which producer spans may wait for their consumers.
+    pub(crate) late_periods: u8,
+}
+
 impl ShardWriter {
-    /// Ends the current period of each shard and waits for the acknowledgements. Each shard comes with the
-    /// end of its last delivered period. If an append fails, that shard's period continues.
-    pub(crate) async fn end_span_periods(&self, shards: Vec<(Arc<ReplicaHandle>, Seq)>) {
+    /// Ends the current period of each shard and waits for the acknowledgements. If an append fails, that
+    /// shard's period continues.
+    pub(crate) async fn end_span_periods(&self, shards: Vec<SpanPeriodEnd>) {
         if shards.is_empty() {
             return;
         }
@@ -27,13 +36,14 @@ impl ShardWriter {
 }
 
 impl WriteJob {
-    fn end_span_periods(&self, shards: &[(Arc<ReplicaHandle>, Seq)]) -> Vec<AppendOutcome> {
+    fn end_span_periods(&self, shards: &[SpanPeriodEnd]) -> Vec<AppendOutcome> {
         let _wake = WalWakeGuard(&self.replicas.store);
-        let end = |(handle, delivered_seq): &(Arc<ReplicaHandle>, Seq)| {
+        let end = |SpanPeriodEnd { handle, delivered_seq, late_periods }: &SpanPeriodEnd| {
             let epoch = handle.inspect_machine(|machine| machine.view().epoch);
             let has_edge_scopes = self.replicas.supports_edge_scopes(handle);
+            let store = &self.replicas.store;
             let validate =
-                || Ok(self.replicas.store.span_period_end_entry(*delivered_seq, epoch, has_edge_scopes));
+                || Ok(store.span_period_end_entry(*delivered_seq, epoch, has_edge_scopes, *late_periods));
             self.append(handle, epoch, validate).unwrap_or_else(AppendOutcome::Failed)
         };
         shards.iter().map(end).collect()

@@ -34,6 +34,8 @@ pub(crate) struct ValidationRules {
     pub(crate) series_limits: SeriesLimits,
     /// Whether the cluster itself generated the batch.
     pub(crate) is_internal: bool,
+    /// Whether rare increments get a baseline. Roll-ups write their own zeros, and a restored total is no increment.
+    pub(crate) writes_baselines: bool,
 }
 
 impl ValidationRules {
@@ -84,9 +86,15 @@ pub(crate) struct ValidationContext<'s> {
     pub(crate) accepted_hashes: Vec<u64>,
 }
 
-pub(crate) fn add_rejection_reason(counts: &mut WriteCounts, subject: &dyn std::fmt::Display, reason: &str) {
+/// Adds a reason, up to [`MAX_REASONS`]. The subject comes last, because labels can be long and the ingester truncates
+/// long reasons.
+pub(crate) fn add_rejection_reason(
+    counts: &mut WriteCounts,
+    subject: &dyn std::fmt::Display,
+    reason: impl std::fmt::Display,
+) {
     if counts.reasons.len() < MAX_REASONS {
-        counts.reasons.push(format!("{subject}: {reason}"));
+        counts.reasons.push(format!("{reason}: {subject}"));
     }
 }
 
@@ -145,7 +153,7 @@ mod tests {
             now_ms in prop_oneof![any::<i64>(), 0i64..1 << 42],
             near in -3i64..4,
         ) {
-            let rules = ValidationRules { retention_ms, max_future_ms, now_ms, counts_spans: false, series_limits: SeriesLimits::default(), is_internal: false };
+            let rules = ValidationRules { retention_ms, max_future_ms, now_ms, counts_spans: false, series_limits: SeriesLimits::default(), is_internal: false, writes_baselines: true };
             let horizon = now_ms.saturating_sub(retention_ms.unwrap_or(0));
             let edges = [0, MAX_TIME_MS, -MAX_TIME_MS, now_ms.saturating_add(max_future_ms), horizon, i64::MIN, i64::MAX];
             for edge in edges {

@@ -19,11 +19,10 @@ pub(crate) mod segment;
 mod stream_times;
 mod table;
 
-pub(crate) use deletes::LogDeleteFilter;
+pub(crate) use deletes::{LogDeleteFilter, parse_log_query};
 pub(crate) use entry::ns_to_ms;
 pub use query::{
-    LogsQuery, LogsVisitor, RecordInfo, RecordRun, RequiredStrings, StreamCounts, order_across_streams,
-    shard_from_order,
+    LogArrival, LogsQuery, LogsVisitor, RecordInfo, RecordRun, RequiredStrings, StreamCounts,
+    order_across_streams, shard_from_order,
 };
-pub use retention::parse_retention_selector;
 pub(crate) use table::LogTable;

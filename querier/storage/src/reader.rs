@@ -53,6 +53,8 @@ pub struct StoreReader {
     cancel: Arc<AtomicBool>,
     pub(crate) pause_hook: fn(),
     pub(crate) bytes_read: AtomicU64,
+    /// Whether a batch scan has read the spans of a sampled window, instead of its roll-ups.
+    pub(crate) has_scanned_sample: AtomicBool,
     skipped: PruningStats,
     pub(crate) io_policy: IoPolicy,
     /// While this guard is held, obsolete generations that the reader may have listed are not removed.
@@ -102,6 +104,7 @@ impl StoreReader {
             cancel,
             pause_hook,
             bytes_read,
+            has_scanned_sample: AtomicBool::new(false),
             skipped,
             io_policy,
             _guard: read_guard,

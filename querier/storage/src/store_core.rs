@@ -19,12 +19,12 @@ pub(crate) mod months;
 pub(crate) mod replay;
 mod scrub_marker;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use tricord_model::downsampling::MAX_INTERVAL_MS;
-use tricord_model::{Epoch, RetentionClass, Seq, ShardId};
+use tricord_model::{Epoch, RetentionClass, Seq, ShardId, Tenant};
 use tricord_rocks::RocksDb;
 
 use crate::cold::fetch::ObjectFetcher;
@@ -36,6 +36,7 @@ use crate::expiry::{ExpiryDecision, ExpiryEntry, ExpiryTarget};
 use crate::generation::corruption::CorruptionRegistry;
 use crate::generation::{DiskReadContext, ReadCache};
 use crate::ingest::RETRY_PERIOD_MS;
+use crate::keys::GenerationId;
 use crate::log_block::LogBlockVersion;
 use crate::manifest::{GenerationAllocator, IsSuspectFn, RetentionClasses, StoredManifest};
 use crate::shard::Shard;
@@ -47,6 +48,10 @@ use locks::MaintenanceLocks;
 use replay::ensure_replayed;
 use scrub_marker::ScrubMarker;
 
+/// Expired generations that stay for a tenant of a longer class, each with one such tenant. `None` means that the
+/// generation's tenants cannot be read.
+type HeldGenerations = BTreeMap<(ShardId, GenerationId), Option<Tenant>>;
+
 /// Shared state of a store.
 pub(crate) struct StoreCore {
     pub(crate) config: StoreConfig,
@@ -54,6 +59,8 @@ pub(crate) struct StoreCore {
     pub(crate) state_rows: StateRows,
     pub(crate) cache: ReadCache,
     pub(crate) classes: RetentionClasses,
+    /// The held generations of each class.
+    pub(crate) held_generations: parking_lot::Mutex<BTreeMap<u8, HeldGenerations>>,
     pub(crate) shards: ShardRegistry,
     pub(crate) locks: MaintenanceLocks,
     pub(crate) generations: GenerationAllocator,
@@ -91,6 +98,7 @@ impl StoreCore {
             config,
             rocks,
             classes,
+            held_generations: Default::default(),
             shards: ShardRegistry::default(),
             locks: MaintenanceLocks::default(),
             generations: GenerationAllocator::default(),

@@ -33,14 +33,15 @@ pub(crate) mod spans;
 mod table;
 
 pub use crate::tombstone::sampling::{
-    EmptyRangeCache, RandomnessSource, SamplingDecision, SamplingRange, is_selected_by_hash, sampling_weight,
+    EmptyRangeCache, RandomnessSource, SAMPLING_REACH_MS, SAMPLING_REACH_NS, SamplingDecision, SamplingRange,
+    sampling_weight,
 };
 pub use block::{
     AttributeNames, AttributeScope, BlockPredicate, CellValue, ColumnId, SpanBlock, SpanColumn, SpanContext,
     SpanHeader, TraceRun,
 };
 pub(crate) use entry_metadata::EntryMetadata;
-pub use entry_metadata::receipts;
+pub use entry_metadata::{COLD_WRITE_MARKER, receipts};
 pub use long_spans::{LongTraces, TRACE_REACH_NS};
 pub(crate) use operations::OperationIndex;
 pub use operations::{Operation, OperationFields, OperationList, OperationQuery};

@@ -10,7 +10,7 @@ use std::time::Duration;
 use parking_lot::{Mutex, RwLock};
 use reqwest::Url;
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep};
+use tokio::time::{Instant, sleep, timeout};
 use tricord_model::Tenant;
 use tricord_runtime::{LogLimiter, Shutdown};
 
@@ -20,6 +20,8 @@ use crate::notification::{Notification, encode_body};
 
 /// Minimum interval between repeated warnings.
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
+/// An idle queue sends an empty batch at this interval after a failure, to notice the recovery.
+const PROBE_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Limits of each send queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -59,6 +61,7 @@ struct QueueState {
     /// The number of alerts in the current request.
     in_flight: usize,
     is_closed: bool,
+    is_failing: bool,
     /// This queue's share of the queue length gauge. If two Alertmanager sets contain the same URL, their
     /// queues share one gauge.
     reported_length: i64,
@@ -125,6 +128,11 @@ impl SendQueue {
         *self.http.write() = http.clone();
     }
 
+    /// Returns whether the last request failed.
+    pub(crate) fn is_failing(&self) -> bool {
+        self.queue.lock().is_failing
+    }
+
     /// Enqueues alerts, and drops some if the queue overflows.
     pub(crate) fn push(&self, notifications: &[Arc<Notification>]) {
         let mut queue = self.queue.lock();
@@ -189,6 +197,7 @@ impl SendQueue {
             let started = Instant::now();
             let result = self.send_batch(&batch).await;
             self.queue.lock().in_flight = 0;
+            self.queue.lock().is_failing = result.is_err();
             let alerts = to_u64(batch.len());
             let Err(error) = result else {
                 self.metrics.latency.observe(started.elapsed().as_secs_f64());
@@ -220,7 +229,12 @@ impl SendQueue {
                     return None;
                 }
             }
-            self.changed.notified().await;
+
+            if !self.is_failing() {
+                self.changed.notified().await;
+            } else if timeout(PROBE_INTERVAL, self.changed.notified()).await.is_err() {
+                return Some(Vec::new());
+            }
         }
     }
 

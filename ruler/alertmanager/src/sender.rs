@@ -217,6 +217,18 @@ impl AlertSender {
         }
     }
 
+    /// Returns the URLs of the Alertmanagers whose last request failed, among those that serve a tenant for which
+    /// `is_visible` returns true, or all tenants.
+    #[must_use]
+    pub fn failing_alertmanagers(&self, is_visible: impl Fn(&Tenant) -> bool) -> Vec<String> {
+        let state = self.0.state.read();
+        let sets = state.config.sets.iter().zip(&state.sets);
+        let visible = sets.filter(|(set_config, _)| set_config.owner.as_ref().is_none_or(&is_visible));
+
+        let queues = visible.flat_map(|(_, set)| &set.queues);
+        queues.filter(|queue| queue.is_failing()).map(|queue| queue.url.to_string()).collect()
+    }
+
     /// Runs service discovery and the send queues until shutdown, then drains the queues for at most
     /// [`QueueOptions::drain_timeout`]. Trigger `shutdown` after the last call to [`AlertSender::send`].
     pub async fn run(&self, shutdown: Shutdown) {

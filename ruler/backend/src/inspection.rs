@@ -21,7 +21,7 @@ use tricord_incidents::inspection::{IngestionState, InspectionRequest};
 use tricord_model::Tenant;
 use tricord_proxy_engine::federation::{Federation, MemberKind};
 use tricord_proxy_engine::scheduled_jobs::read_expiry_clock;
-use tricord_proxy_engine::{Engine, Error};
+use tricord_proxy_engine::{Engine, Error, stored_tenants};
 use tricord_ruler::{IncidentAlerts, Ruler};
 use tricord_runtime::{Metrics, now_ms};
 use xxhash_rust::xxh3::xxh3_64;
@@ -133,15 +133,12 @@ impl Inspector {
                 let view = ClusterView::new(&status);
                 inspectors = list_inspectors(&view).into_iter().map(str::to_owned).collect();
                 inspectors.retain(|address| !status.without_inspection.contains(address));
-                track_active_tenants(&mut tenants, &view, &self.engine.federation(), ingestion);
-
-                if view.tenants.len() >= Tenant::MAX_REPORTED {
-                    self.failures.inc();
-                    tracing::warn!(
-                        limit = Tenant::MAX_REPORTED,
-                        "inspection failed for the smallest tenants, because the cluster tracks no more; delete unused tenants"
-                    );
+                let mut stored = self.list_stored_tenants(&view, &tenants).await;
+                // Only live data nodes report tenants, but the alerts of their incidents must not expire.
+                if !view.nodes.is_empty() && view.nodes.iter().all(|node| !node.alive) {
+                    stored.extend(self.ruler.notified_tenants());
                 }
+                track_active_tenants(&mut tenants, stored, &view, &self.engine.federation(), ingestion);
 
                 // A tenant that appears after all data nodes have reported has just received its first data.
                 if view.nodes.iter().all(|node| node.alive) && !view.tenants.is_empty() {
@@ -185,6 +182,29 @@ impl Inspector {
                 ));
             }
         }
+    }
+
+    /// Returns the tenants with stored data. While a data node cannot list them, the `known` ones remain.
+    async fn list_stored_tenants(
+        &self,
+        view: &ClusterView,
+        known: &BTreeMap<Tenant, InspectedTenant>,
+    ) -> BTreeSet<Tenant> {
+        let mut stored: BTreeSet<Tenant> =
+            view.tenants.iter().filter_map(|usage| Tenant::new(&usage.tenant).ok()).collect();
+        if view.tenants.len() < Tenant::MAX_REPORTED {
+            return stored;
+        }
+
+        match stored_tenants::list(&self.engine).await {
+            Ok(all) => stored.extend(all),
+            Err(error) => {
+                self.failures.inc();
+                tracing::warn!(%error, "cannot list the tenants to inspect");
+                stored.extend(known.keys().cloned());
+            }
+        }
+        stored
     }
 
     fn is_responsible(&self, tenant: &Tenant, inspectors: &[String]) -> bool {
@@ -233,8 +253,10 @@ impl Inspector {
         let result = self.update_incidents(tenant, state).await;
         self.duration_seconds.observe(started.elapsed().as_secs_f64());
 
-        if let Some(alerts) = &mut state.alerts {
-            self.ruler.send_incident_alerts(tenant, result.as_deref().ok(), alerts, now_ms());
+        if let (Ok(open), Some(alerts)) = (&result, &mut state.alerts) {
+            self.ruler.send_incident_alerts(tenant, open, alerts, now_ms());
+        } else {
+            self.ruler.extend_incident_alerts(tenant, state.alerts.as_ref()).await;
         }
 
         let had_failed = std::mem::replace(&mut state.has_failed, result.is_err());
@@ -306,17 +328,18 @@ async fn remove_expired(engine: Arc<Engine>, tenants: Vec<Tenant>, uptime: Durat
 /// may have stopped before this process started. New tenants get the state `ingestion`.
 fn track_active_tenants(
     tenants: &mut BTreeMap<Tenant, InspectedTenant>,
+    stored: BTreeSet<Tenant>,
     view: &ClusterView,
     federation: &Federation,
     ingestion: IngestionState,
 ) {
-    let stored: BTreeSet<Tenant> =
-        view.tenants.iter().filter_map(|usage| Tenant::new(&usage.tenant).ok()).collect();
     tenants.retain(|tenant, state| {
         stored.contains(tenant) || state.was_active_within(IDLE_GRACE_PERIOD) || !state.open.is_empty()
     });
-    for tenant in stored {
-        tenants.entry(tenant).or_insert_with(|| InspectedTenant { ingestion, ..InspectedTenant::default() });
+    for tenant in &stored {
+        tenants
+            .entry(tenant.clone())
+            .or_insert_with(|| InspectedTenant { ingestion, ..InspectedTenant::default() });
     }
 
     let active = view.tenants.iter().filter(|usage| usage.items_per_s > 0.0);
@@ -327,7 +350,11 @@ fn track_active_tenants(
         .iter()
         .filter(|member| member.client.is_some() && member.kind == MemberKind::Tricord);
     let federated = remote.flat_map(|member| member.tenants.keys().cloned());
-    for tenant in active.iter().cloned().chain(federated) {
+    // The status omits idle tenants first. If it is full without any, every tenant may be sending data.
+    let is_usage_incomplete = view.tenants.len() >= Tenant::MAX_REPORTED
+        && view.tenants.iter().all(|usage| usage.series > 0 || usage.items_per_s > 0.0);
+    let untracked = stored.into_iter().filter(|_| is_usage_incomplete);
+    for tenant in active.iter().cloned().chain(federated).chain(untracked) {
         let state = tenants.entry(tenant).or_default();
         state.last_active = Some(Instant::now());
         state.is_dormant = false;

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
-use tricord_model::Tenant;
-use tricord_promql::value::{EvalGrid, QueryValue};
-use tricord_proxy_engine::{Engine, Error, rules};
-use tricord_ruler::{BackendError, QueryBackend};
+use tricord_model::{DeletionSpec, DeletionTarget, RecordedDeletion, Tenant};
+use tricord_promql::value::EvalGrid;
+use tricord_proxy_engine::federation::SkippedMemberPolicy;
+use tricord_proxy_engine::{Engine, Error, deletion_log, rules};
+use tricord_ruler::{BackendError, QueryBackend, QueryOutput, QueryScope};
 use tricord_rules::{QueryLanguage, RuleExpression};
 
 /// Runs the ruler's queries in the proxy's query engine.
@@ -18,33 +19,44 @@ impl QueryBackend for ProxyQueryBackend {
         tenants: &[Tenant],
         expression: &RuleExpression,
         grid: EvalGrid,
-    ) -> Result<QueryValue, BackendError> {
+        scope: QueryScope,
+    ) -> Result<QueryOutput, BackendError> {
         let engine = &self.0;
+        let context = rules::create_context(engine, tenants).map_err(classify_error)?;
+        let context = match scope {
+            QueryScope::AllMembers => context.with_skipped_member_policy(SkippedMemberPolicy::Reject),
+            QueryScope::ReadableMembers | QueryScope::EachReadableMember => {
+                context.with_skipped_member_policy(SkippedMemberPolicy::Warn)
+            }
+            QueryScope::AvailableMembers => context.with_missing_members(),
+            QueryScope::Local => context.without_federation(),
+        };
+
         let text = expression.text();
         let result = match (expression.language(), expression.promql()) {
-            (QueryLanguage::LogQl, _) => rules::evaluate_logql(engine, tenants, text, grid).await,
-            (QueryLanguage::TraceQl, _) => rules::evaluate_traceql(engine, tenants, text, grid).await,
+            (QueryLanguage::LogQl, _) => rules::evaluate_logql(engine, context.clone(), text, grid).await,
+            (QueryLanguage::TraceQl, _) => {
+                rules::evaluate_traceql(engine, context.clone(), &expression.query_text(), grid).await
+            }
             (QueryLanguage::PromQl, Some(expr)) => {
-                rules::evaluate_promql(engine, tenants, expr, text, grid).await
+                rules::evaluate_promql(engine, context.clone(), expr, text, grid).await
             }
             (QueryLanguage::PromQl, None) => {
                 Err(Error::Internal("PromQL expression has no syntax tree".to_owned()))
             }
         };
-        result.map_err(classify_error)
+        let mut result = result.map_err(classify_error)?;
+        if scope == QueryScope::EachReadableMember {
+            result = result.without_skipped_members(&context);
+        }
+
+        let rules::RuleValue { value, missing_members } = result;
+        Ok(QueryOutput { value, warnings: context.warnings(), missing_members })
     }
 
-    async fn evaluate_local_query(
-        &self,
-        tenants: &[Tenant],
-        expression: &RuleExpression,
-        grid: EvalGrid,
-    ) -> Result<QueryValue, BackendError> {
-        let Some(expr) = expression.promql() else {
-            return Err(BackendError::Permanent("expected a PromQL expression".to_owned()));
-        };
-        let result = rules::evaluate_local_promql(&self.0, tenants, expr, expression.text(), grid).await;
-        result.map_err(classify_error)
+    async fn last_delete_ms(&self, tenants: &[Tenant], since_ms: i64) -> Result<Option<i64>, BackendError> {
+        let deletes = list_sample_deletes(&self.0, tenants, since_ms).await.map_err(classify_error)?;
+        Ok(deletes.last().map(|(time_ms, _)| *time_ms))
     }
 
     fn lookback_ms(&self) -> i64 {
@@ -55,6 +67,22 @@ impl QueryBackend for ProxyQueryBackend {
         let federation = self.0.federation();
         tenants.iter().any(|tenant| federation.members_for(tenant).any(|member| member.client.is_some()))
     }
+}
+
+/// Returns the requests to delete samples of `tenants` from `since_ms` on, with their times, oldest first.
+pub(crate) async fn list_sample_deletes(
+    engine: &Engine,
+    tenants: &[Tenant],
+    since_ms: i64,
+) -> Result<Vec<(i64, DeletionSpec)>, Error> {
+    let deletions = deletion_log::read_since(engine, since_ms.max(0)).await?;
+    let to_sample_delete = |deletion: &RecordedDeletion| {
+        let Ok(DeletionTarget::Records(spec)) = deletion.decode_target() else { return None };
+        let is_other_signal = spec.log_query.is_some() || spec.deletes_profiles || spec.is_erasure();
+        let is_listed = tenants.iter().any(|tenant| tenant.as_str() == deletion.tenant);
+        (is_listed && !is_other_signal).then_some((deletion.time_ms, spec))
+    };
+    Ok(deletions.iter().filter_map(to_sample_delete).collect())
 }
 
 pub(crate) fn classify_error(error: Error) -> BackendError {

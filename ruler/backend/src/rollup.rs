@@ -11,16 +11,20 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 
 use tricord_fragment::LabelQuery;
+use tricord_model::downsampling::READ_MARGIN_MS;
 use tricord_model::{Batch, Labels, Matcher, Sample, SeriesBatch};
 use tricord_promql::parser::{ParserOptions, parse};
 use tricord_promql::value::EvalGrid;
 use tricord_proxy_engine::Error;
+use tricord_proxy_engine::catalog::CatalogQuery;
 use tricord_proxy_engine::promql::{QueryRequest, execute};
 use tricord_proxy_engine::scheduled_jobs::{JOURNAL_RETENTION_MS, JobStore, MAX_PAYLOAD_BYTES, PeriodResult};
-use tricord_proxy_engine::series_reader::SeriesReader;
+use tricord_proxy_engine::series_reader::{SeriesReader, resolve_series_tags};
+use tricord_proxy_engine::tags::LOST_TAGS_WARNING;
 use tricord_ruler::PeriodOutput;
 use tricord_rules::{
-    Rollup, RollupAggregator, RollupQuery, RollupResult, ScheduledRule, add_zero_increments, samples_at_step,
+    GapSearch, LOST_TAGS_NOTICE, Rollup, RollupAggregator, RollupQuery, RollupResult, ScheduledRule,
+    VectorElement, add_zero_increments, samples_at_step,
 };
 use tricord_runtime::blocking;
 
@@ -90,13 +94,27 @@ impl RollupJob<'_> {
 
     async fn aggregate(&self, period: Range<i64>) -> Result<RollupResult, Error> {
         let mut aggregator = RollupAggregator::new(self.rule, self.rollup, period.clone());
+        let lookback_ms = if self.rollup.kind.is_cumulative() { self.rollup.lookback_ms } else { 0 };
+        let range = CatalogQuery { start_ms: period.start.saturating_sub(lookback_ms), end_ms: period.end };
+        let context = self.store.context();
+        let names = aggregator.tag_candidates();
+        let (tags, _memory) = resolve_series_tags(self.store.engine, &context, &names, range).await?;
+        aggregator.set_tags(tags);
+
         for query in aggregator.queries() {
-            aggregator = self.run_query(aggregator, query, period.end).await?;
+            aggregator = self.run_query(aggregator, query.clone(), period.end).await?;
+            aggregator = self.bridge_gaps(aggregator, query, period.end).await?;
         }
         if let Some(selector) = aggregator.raw_selector() {
             aggregator = self.read_samples(aggregator, selector, period).await?;
         }
-        Ok(blocking(move || aggregator.finish()).await)
+        let mut result = blocking(move || aggregator.finish()).await;
+        // A gauge histogram runs no query that would report incomplete tags.
+        result.warnings.extend(context.warnings());
+        for warning in result.warnings.iter_mut().filter(|warning| warning.ends_with(LOST_TAGS_WARNING)) {
+            *warning = LOST_TAGS_NOTICE.to_owned();
+        }
+        Ok(result)
     }
 
     fn request(&self, text: &str, grid: EvalGrid) -> Result<QueryRequest, Error> {
@@ -130,6 +148,77 @@ impl RollupJob<'_> {
             Ok(aggregator)
         });
         added.await.map_err(Error::Execution)
+    }
+
+    /// Adds the increases over long gaps. This must follow `query`, so that a late sample within the lookback cannot make
+    /// both count an increase.
+    async fn bridge_gaps(
+        &self,
+        mut aggregator: RollupAggregator,
+        query: RollupQuery,
+        time_ms: i64,
+    ) -> Result<RollupAggregator, Error> {
+        let Some(mut search) = aggregator.start_gap_search(&query) else { return Ok(aggregator) };
+        let failure = self.search_gaps(&mut search, time_ms).await?;
+        let warnings: BTreeSet<String> =
+            failure.iter().map(|reason| format!("cannot count the increases over gaps: {reason}")).collect();
+
+        let added = blocking(move || -> Result<RollupAggregator, String> {
+            aggregator.add_gaps(&query, search, warnings)?;
+            Ok(aggregator)
+        });
+        added.await.map_err(Error::Execution)
+    }
+
+    /// Runs `search`, and returns the reason if it is incomplete. It fails only while the period itself is unreadable, so
+    /// that older data, which may be in unreachable cold storage, cannot stall the rule.
+    async fn search_gaps(&self, search: &mut GapSearch, time_ms: i64) -> Result<Option<String>, Error> {
+        let resumed_query = search.resumed_query();
+        let (resumed, is_downsampled) = match self.query_elements(&resumed_query, time_ms).await {
+            // The period itself has fit the query limits.
+            Err(error) if !error.retryable() => return Ok(Some(error.to_string())),
+            result => result?,
+        };
+        // Over downsampled data, the period's query reaches beyond a short lookback, and may have counted these series.
+        if is_downsampled && self.rollup.lookback_ms < READ_MARGIN_MS && !resumed.is_empty() {
+            return Ok(Some("the input is downsampled; raise the rule's lookback to 15m".to_owned()));
+        }
+        search.add_resumed(resumed);
+
+        // Most of these series are new, which one lookup in the index shows. Without it, the rounds only take longer.
+        if let Some((selector, range)) = search.remaining() {
+            let engine = self.store.engine;
+            let (start_ms, end_ms) = range.into_inner();
+            let query = LabelQuery { matchers: vec![selector], start_ms, end_ms, limit: 0 };
+            let mut reader = SeriesReader::start(engine, self.store.tenant.clone().into()).await?;
+            if let Ok((known, _memory)) = reader.read(engine, query, true).await {
+                search.retain_known(&known.into_iter().map(|(labels, _)| labels).collect());
+            }
+        }
+
+        while let Some(round) = search.next_round() {
+            for text in round {
+                let mut result = self.query_elements(&text, time_ms).await;
+                if result.as_ref().is_err_and(Error::retryable) {
+                    // An outage of a shard also fails this query, and the period is then retried.
+                    self.query_elements(&resumed_query, time_ms).await?;
+                    result = self.query_elements(&text, time_ms).await;
+                }
+                match result {
+                    Ok((previous, _)) => search.add_previous(previous),
+                    Err(error) => return Ok(Some(error.to_string())),
+                }
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns the result of an instant query, and whether it used downsampled data.
+    async fn query_elements(&self, text: &str, time_ms: i64) -> Result<(Vec<VectorElement>, bool), Error> {
+        let request = self.request(text, EvalGrid::instant(time_ms))?;
+        let result = execute(self.store.engine, &request).await?;
+        let elements = samples_at_step(&result.value, 0).map_err(|error| Error::Internal(error.0))?;
+        Ok((elements, result.annotations.is_downsampled()))
     }
 
     /// Adds the raw samples in `(period.start, period.end]`. Only one time slice is in memory at a time.

@@ -64,6 +64,33 @@ impl ScheduledBackend for ProxyScheduledBackend {
         }
     }
 
+    #[cfg(feature = "sql")]
+    fn has_sums(&self, rule: &ScheduledRule) -> bool {
+        !tricord_proxy_sql::additive_columns(&rule.query).is_empty()
+    }
+
+    #[cfg(feature = "sql")]
+    async fn query_sums(
+        &self,
+        tenant: &Tenant,
+        rule: &ScheduledRule,
+        range_ms: Range<i64>,
+    ) -> Result<BTreeMap<tricord_model::Labels, f64>, String> {
+        let job = self.sql.job(self.store(tenant, rule), rule);
+        job.compute_sums(range_ms, &rule.name, &rule.labels).await.map_err(|error| error.to_string())
+    }
+
+    #[cfg(feature = "sql")]
+    async fn digest_period(
+        &self,
+        tenant: &Tenant,
+        rule: &ScheduledRule,
+        period: Range<i64>,
+    ) -> Result<u64, String> {
+        let job = self.sql.job(self.store(tenant, rule), rule);
+        job.compute_digest(period).await.map_err(|error| error.to_string())
+    }
+
     async fn list_tenants(&self) -> Result<Vec<Tenant>, String> {
         let status = self.engine.scatter().cluster().status(STATUS_TIMEOUT).await;
         let view = ClusterView::new(&status.map_err(|error| error.to_string())?);

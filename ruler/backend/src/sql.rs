@@ -33,6 +33,10 @@ impl SqlRuleRunner {
         })
     }
 
+    pub(crate) fn job<'a>(&'a self, store: JobStore<'a>, rule: &'a ScheduledRule) -> ScheduledJob<'a> {
+        ScheduledJob { sql: &self.sql, store, query: &rule.query }
+    }
+
     /// Implements [`run_period`](tricord_ruler::ScheduledBackend::run_period) for a SQL rule.
     pub(crate) async fn run_period(
         &self,
@@ -42,7 +46,7 @@ impl SqlRuleRunner {
         period: Range<i64>,
         interval_ms: i64,
     ) -> Result<PeriodOutput, String> {
-        let job = ScheduledJob { sql: &self.sql, store, query: &rule.query };
+        let job = self.job(store, rule);
         let result = match sink {
             SqlSink::Metrics => job.compute_samples(period, interval_ms, &rule.name, &rule.labels).await,
             SqlSink::Table { retention_ms } => {

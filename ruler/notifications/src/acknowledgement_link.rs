@@ -1,8 +1,9 @@
 //! Signed tokens that let the recipient of a notification acknowledge a page without credentials.
 //!
 //! A token is `PAYLOAD.SIGNATURE`, both in unpadded URL-safe base64. The payload is the expiry time as eight
-//! big-endian bytes, followed by the tenant, the page ID and the person, separated by NUL bytes. The
-//! signature is the payload's HMAC-SHA256, truncated to 128 bits because chat messages have a size limit.
+//! big-endian bytes, followed by the tenant, the page ID and the person, separated by NUL bytes, and
+//! optionally by the page's revision. The signature is the payload's HMAC-SHA256, truncated to 128 bits because
+//! chat messages have a size limit.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
@@ -14,6 +15,8 @@ use tricord_model::Tenant;
 /// The path of the route that accepts tokens, relative to the external URL.
 pub(crate) const ACKNOWLEDGEMENT_PATH: &str = "/on-call/acknowledge";
 
+/// It is readable, because release 0.3.0 records the revision as a part of the person's name.
+const REVISION_SEPARATOR: &str = " at revision ";
 const SIGNATURE_BYTES: usize = 16;
 /// Keeps a signature from being valid for another purpose if an operator reuses the secret.
 const SIGNATURE_CONTEXT: &[u8] = b"tricord acknowledgement link v1\0";
@@ -26,6 +29,8 @@ pub(crate) struct AcknowledgementLink {
     pub(crate) page: String,
     /// The name under which the acknowledgement is recorded.
     pub(crate) person: String,
+    /// The revision of the page up to which the notification lists the alerts.
+    pub(crate) revision: Option<i64>,
     pub(crate) expires_ms: i64,
 }
 
@@ -44,6 +49,9 @@ impl AcknowledgementLink {
     pub(crate) fn sign(&self, secret: &Secret) -> String {
         let mut payload = self.expires_ms.to_be_bytes().to_vec();
         payload.extend(format!("{}\0{}\0{}", self.tenant, self.page, self.person).bytes());
+        if let Some(revision) = self.revision {
+            payload.extend(format!("{REVISION_SEPARATOR}{revision}").bytes());
+        }
         let signature = payload_mac(secret, &payload).finalize().into_bytes();
         let signature = URL_SAFE_NO_PAD.encode(&signature[..SIGNATURE_BYTES]);
         format!("{}.{signature}", URL_SAFE_NO_PAD.encode(payload))
@@ -72,11 +80,18 @@ impl AcknowledgementLink {
 
     fn from_payload(payload: &[u8]) -> Option<Self> {
         let (expiry, names) = payload.split_first_chunk()?;
-        let mut names = std::str::from_utf8(names).ok()?.splitn(3, '\0');
+        let names = std::str::from_utf8(names).ok()?;
+        let (names, revision) = match names.rsplit_once(REVISION_SEPARATOR) {
+            Some((names, revision)) => (names, Some(revision.parse::<i64>().ok()?)),
+            None => (names, None),
+        };
+
+        let mut names = names.splitn(3, '\0');
         Some(Self {
             tenant: Tenant::new(names.next()?).ok()?,
             page: names.next()?.to_owned(),
             person: names.next()?.to_owned(),
+            revision,
             expires_ms: i64::from_be_bytes(*expiry),
         })
     }
@@ -111,6 +126,7 @@ mod tests {
             tenant: Tenant::new(tenant).unwrap(),
             page: "0123456789abcdef".to_owned(),
             person: "first-responder/值班".to_owned(),
+            revision: Some(EXPIRY_MS - 1),
             expires_ms: EXPIRY_MS,
         }
     }
@@ -126,6 +142,9 @@ mod tests {
         assert!(token.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_.".contains(&byte)), "{token}");
         assert_eq!(verify(&token, EXPIRY_MS - 1), Ok(link("shop")));
         assert_eq!(verify(&token, EXPIRY_MS), Err(LinkRejection::Expired));
+
+        let (payload, _) = decode_token(&token).unwrap();
+        assert!(payload.ends_with("\0first-responder/值班 at revision 1799999999999".as_bytes()));
     }
 
     #[test]

@@ -6,6 +6,7 @@
 
 mod hook;
 mod notification;
+mod paging_service;
 mod request;
 mod test_notification;
 

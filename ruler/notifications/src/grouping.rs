@@ -3,10 +3,11 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use tricord_alert_routing::{Fingerprint, LabelSet, RouteOptions, RouteTree, TimeIntervals, compare_alerts};
+use tricord_alert_routing::{Fingerprint, LabelSet, RouteOptions, TimeIntervals, compare_alerts};
 
+use crate::config::TenantConfig;
 use crate::digest::hex_digest;
-use crate::state::{Alert, GroupContent, TenantState};
+use crate::state::{Alert, GroupContent, GroupRoute, TenantState};
 
 /// The identity of an alert group.
 #[derive(Debug)]
@@ -25,9 +26,39 @@ pub(crate) struct GroupIdentity {
 pub(crate) struct AlertGroup<'a> {
     pub(crate) identity: Arc<GroupIdentity>,
     pub(crate) alerts: Vec<&'a Alert>,
+    /// The announced alerts that the routes no longer assign to this group. The group only reports their end.
+    pub(crate) former_alerts: Vec<&'a Alert>,
+}
+
+impl<'a> AlertGroup<'a> {
+    fn new(identity: Arc<GroupIdentity>) -> Self {
+        Self { identity, alerts: Vec::new(), former_alerts: Vec::new() }
+    }
+
+    /// Returns the current and the former alerts.
+    pub(crate) fn all_alerts(&self) -> impl Iterator<Item = &'a Alert> {
+        self.alerts.iter().chain(&self.former_alerts).copied()
+    }
 }
 
 impl GroupIdentity {
+    /// Recreates the identity of a group from its stored route and one of its alerts.
+    fn from_stored_route(id: &Arc<str>, route: &GroupRoute, alert: &Alert) -> Self {
+        let GroupRoute { key, receiver, group_by, group_interval_ms } = route.clone();
+        let route = Arc::new(RouteOptions::removed(key, receiver, group_by, group_interval_ms));
+        let labels = route.group_labels(&alert.labels);
+        Self { id: Arc::clone(id), key: route.group_key(&labels), labels, route, sibling_routes: Vec::new() }
+    }
+
+    pub(crate) fn to_stored_route(&self) -> GroupRoute {
+        GroupRoute {
+            key: self.route.key.clone(),
+            receiver: self.route.receiver.clone(),
+            group_by: self.labels.keys().cloned().collect(),
+            group_interval_ms: self.route.group_interval_ms,
+        }
+    }
+
     /// Returns the names of the time intervals that mute the group. It is muted only if all its routes are.
     pub(crate) fn muted_by(&self, intervals: &TimeIntervals, now_ms: i64) -> Vec<String> {
         let is_any_active =
@@ -48,23 +79,23 @@ impl GroupIdentity {
     }
 }
 
-/// Groups alerts, and caches the groups of each alert. It is valid for one routing tree.
+/// Groups alerts, and caches the groups of each alert. It is valid for one configuration.
 #[derive(Debug, Default)]
 pub(crate) struct AlertGrouper {
     memberships: HashMap<Fingerprint, Vec<Arc<GroupIdentity>>>,
 }
 
 impl AlertGrouper {
-    /// Returns the groups that have alerts, in no particular order.
-    pub(crate) fn group<'a>(&mut self, state: &'a TenantState, routes: &RouteTree) -> Vec<AlertGroup<'a>> {
+    /// Returns the groups that have current or former alerts, in no particular order.
+    pub(crate) fn group<'a>(&mut self, state: &'a TenantState, config: &TenantConfig) -> Vec<AlertGroup<'a>> {
         let mut cached =
             std::mem::replace(&mut self.memberships, HashMap::with_capacity(state.alerts.count()));
         let mut groups: HashMap<Arc<str>, AlertGroup<'a>> = HashMap::new();
         for alert in state.alerts.values() {
             let mut identities =
-                cached.remove(&alert.fingerprint).unwrap_or_else(|| route_alert(routes, &alert.labels));
+                cached.remove(&alert.fingerprint).unwrap_or_else(|| route_alert(config, &alert.labels));
             for identity in &mut identities {
-                let new_group = || AlertGroup { identity: Arc::clone(identity), alerts: Vec::new() };
+                let new_group = || AlertGroup::new(Arc::clone(identity));
                 let group = groups.entry(Arc::clone(&identity.id)).or_insert_with(new_group);
                 group.alerts.push(alert);
                 // All members share one copy of the identity.
@@ -72,6 +103,8 @@ impl AlertGrouper {
             }
             self.memberships.insert(alert.fingerprint, identities);
         }
+
+        add_former_alerts(state, &mut groups);
         groups.into_values().collect()
     }
 
@@ -81,9 +114,29 @@ impl AlertGrouper {
     }
 }
 
-fn route_alert(routes: &RouteTree, labels: &LabelSet) -> Vec<Arc<GroupIdentity>> {
+/// Adds the former alerts of each group, and the groups that have no others.
+fn add_former_alerts<'a>(state: &'a TenantState, groups: &mut HashMap<Arc<str>, AlertGroup<'a>>) {
+    for (id, record) in state.groups.iter() {
+        let members = groups.get(id).map(|group| group.alerts.as_slice()).unwrap_or_default();
+        let former_alerts: Vec<&'a Alert> = record
+            .announced()
+            .filter(|fingerprint| {
+                members.binary_search_by_key(fingerprint, |alert| alert.fingerprint).is_err()
+            })
+            .filter_map(|fingerprint| state.alerts.get(&fingerprint.to_string()))
+            .map(Arc::as_ref)
+            .collect();
+
+        if let (Some(route), Some(&first)) = (&record.route, former_alerts.first()) {
+            let recreate = || AlertGroup::new(Arc::new(GroupIdentity::from_stored_route(id, route, first)));
+            groups.entry(Arc::clone(id)).or_insert_with(recreate).former_alerts = former_alerts;
+        }
+    }
+}
+
+fn route_alert(config: &TenantConfig, labels: &LabelSet) -> Vec<Arc<GroupIdentity>> {
     let mut identities: Vec<GroupIdentity> = Vec::new();
-    for route in routes.matching(labels) {
+    for route in config.matching_routes(labels) {
         let labels = route.group_labels(labels);
         let key = route.group_key(&labels);
         let id: Arc<str> = hex_digest(&(&key, &route.receiver), 12).into();

@@ -16,6 +16,7 @@ mod digest;
 mod dispatch;
 mod error;
 mod grouping;
+mod health;
 mod history;
 mod metrics;
 mod muting;
@@ -31,7 +32,7 @@ pub use api::routes;
 pub use backend::{CommitOutcome, HistoryLine, NotificationBackend, RecordChange, RecordUpdate, StateStore};
 pub use config::{
     AlertmanagerConfig, ConfigSource, EscalationChain, EscalationStep, OnCallConfig, Person, RemediationHook,
-    TenantConfig, template_patterns,
+    TenantConfig, UNROUTED_RECEIVER, is_incident_selected, template_patterns,
 };
 pub use error::Error;
 pub use history::HISTORY_LABEL;

@@ -8,12 +8,17 @@ pub(crate) mod cleanup;
 mod clock;
 pub(crate) mod escalation;
 pub(crate) mod flush;
+mod group_pages;
 pub(crate) mod outbox;
+pub(crate) mod override_renames;
 pub(crate) mod overrides;
+mod page_alerts;
 pub(crate) mod pages;
 mod reconfiguration;
 pub(crate) mod scheduler;
+mod shortening;
 pub(crate) mod silences;
+pub(crate) mod webhook_pages;
 
 use std::sync::Arc;
 

@@ -5,7 +5,9 @@
 
 mod alert;
 mod outbox;
+mod override_signatures;
 mod page;
+mod page_progress;
 mod record;
 mod silence;
 
@@ -17,9 +19,15 @@ use tricord_alert_routing::ScheduleOverride;
 
 use crate::backend::{RecordChange, RecordUpdate};
 use crate::history::HistoryEvent;
-pub(crate) use alert::{Alert, GroupRecord, NotificationLog, alert_names};
-pub(crate) use outbox::{Delivery, DeliveryFailure, Destination, GroupContent, PageReference};
-pub(crate) use page::{Acknowledgement, Page, PageResolution, PageSummary};
+pub(crate) use alert::{Alert, GroupRecord, GroupRoute, NotificationLog, alert_names};
+pub(crate) use outbox::{
+    Delivery, DeliveryFailure, Destination, GroupContent, IntegrationFailure, PageIncidents, PageReference,
+};
+pub(crate) use override_signatures::{NameSignature, OverrideSignatures};
+pub(crate) use page::{Page, PageResolution, PageSummary};
+pub(crate) use page_progress::{
+    EpisodeId, Escalation, EscalationStage, MUTED_REVISION, PageProgress, SourceReport,
+};
 use record::ReplicatedTable;
 pub(crate) use record::{PackedValue, RecordTable};
 pub(crate) use silence::Silence;
@@ -44,6 +52,8 @@ pub(crate) struct TenantState {
     pub(crate) alerts: RecordTable<Alert>,
     pub(crate) silences: RecordTable<Silence>,
     pub(crate) overrides: RecordTable<ScheduleOverride>,
+    /// By override ID. The lease holder adds those of restored overrides and of older releases.
+    pub(crate) override_signatures: RecordTable<OverrideSignatures>,
     /// By group ID. A group has no record before its first flush.
     pub(crate) groups: RecordTable<GroupRecord>,
     /// The open and acknowledged pages, by group ID, so that two proxies cannot open a page for one group.
@@ -56,6 +66,10 @@ pub(crate) struct TenantState {
     pub(crate) messages: RecordTable<PackedValue<GroupContent>>,
     /// The outbox, oldest first.
     pub(crate) deliveries: RecordTable<Delivery>,
+    /// By page ID. A record outlasts its page until the page's last delivery is finished.
+    pub(crate) page_incidents: RecordTable<PageIncidents>,
+    /// By [`Destination::id`].
+    pub(crate) failures: RecordTable<IntegrationFailure>,
     /// The events that have not been written to the logs, with one record per commit, oldest first.
     pub(crate) history: RecordTable<PackedValue<Vec<HistoryEvent>>>,
     /// When this process last flushed each group. It is not replicated, so that a flush that changes nothing
@@ -70,12 +84,15 @@ impl Default for TenantState {
             alerts: RecordTable::new("alert/"),
             silences: RecordTable::new("silence/"),
             overrides: RecordTable::new("override/"),
+            override_signatures: RecordTable::new("override-signatures/"),
             groups: RecordTable::new("group/"),
             active_pages: RecordTable::new("page/"),
             resolved_pages: RecordTable::new("resolved-page/"),
             hook_runs: RecordTable::new("hook/"),
             messages: RecordTable::new("message/"),
             deliveries: RecordTable::new("delivery/"),
+            page_incidents: RecordTable::new("page-incidents/"),
+            failures: RecordTable::new("failure/"),
             history: RecordTable::new("history/"),
             flush_times: RedBlackTreeMapSync::new_sync(),
         }
@@ -83,17 +100,20 @@ impl Default for TenantState {
 }
 
 impl TenantState {
-    fn tables(&mut self) -> [&mut dyn ReplicatedTable; 10] {
+    fn tables(&mut self) -> [&mut dyn ReplicatedTable; 13] {
         [
             &mut self.alerts,
             &mut self.silences,
             &mut self.overrides,
+            &mut self.override_signatures,
             &mut self.groups,
             &mut self.active_pages,
             &mut self.resolved_pages,
             &mut self.hook_runs,
             &mut self.messages,
             &mut self.deliveries,
+            &mut self.page_incidents,
+            &mut self.failures,
             &mut self.history,
         ]
     }

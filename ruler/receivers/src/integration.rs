@@ -68,10 +68,10 @@ impl Integration {
         Self::new(kind, 0, true, IntegrationSender::Unavailable(reason))
     }
 
-    /// Returns whether every notification fails, because the settings cannot be loaded.
+    /// Returns the error with which every notification fails, if the settings cannot be loaded.
     #[must_use]
-    pub fn is_unavailable(&self) -> bool {
-        matches!(self.sender, IntegrationSender::Unavailable(_))
+    pub fn unavailable_reason(&self) -> Option<&str> {
+        if let IntegrationSender::Unavailable(reason) = &self.sender { Some(reason) } else { None }
     }
 
     /// Returns a name that is unique within the receiver, such as `webhook[0]`.
@@ -96,6 +96,13 @@ impl Integration {
     #[must_use]
     pub fn is_rate_limited(&self) -> bool {
         self.limiter.is_some()
+    }
+
+    /// Returns whether the destination merges a notification into the open incident with the same key, without
+    /// notifying anyone.
+    #[must_use]
+    pub fn merges_incidents(&self) -> bool {
+        matches!(self.kind, "pagerduty" | "opsgenie" | "victorops")
     }
 
     /// Returns whether several notifications can be sent as one message.

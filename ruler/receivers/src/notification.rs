@@ -68,6 +68,8 @@ pub struct PageDetails {
     pub url: String,
     /// A link that acknowledges the page. It is empty if the page is resolved.
     pub acknowledge_url: String,
+    /// The incident in a paging service that the notification opens or closes. `None` selects that of the group.
+    pub incident_key: Option<String>,
 }
 
 /// A notification about one group of alerts.
@@ -118,9 +120,10 @@ impl Notification {
         common_pairs(self.alerts.iter().map(|alert| &alert.annotations))
     }
 
-    /// Returns the ID of the group's incident in a paging service, which is the same as Alertmanager's.
-    pub(crate) fn group_hash(&self) -> String {
-        hex::encode(Sha256::digest(&self.group_key))
+    /// Returns the ID of the incident in a paging service. That of a group is the same as Alertmanager's.
+    pub(crate) fn incident_key(&self) -> String {
+        let own_key = self.page.as_ref().and_then(|page| page.incident_key.clone());
+        own_key.unwrap_or_else(|| hex::encode(Sha256::digest(&self.group_key)))
     }
 
     /// Returns the receiver's name as Alertmanager reports it, escaped like Go's `regexp.QuoteMeta`.

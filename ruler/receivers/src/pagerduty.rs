@@ -120,7 +120,7 @@ impl PagerDutySender {
         links.extend(context.links.iter().map(|link| json!({"href": link.url, "text": link.label})));
         let event = without_empty_fields(json!({
             "routing_key": routing_key,
-            "dedup_key": notification.group_hash(),
+            "dedup_key": notification.incident_key(),
             "event_action": if notification.is_firing() { "trigger" } else { "resolve" },
             "payload": without_empty_fields(payload),
             "client": client,

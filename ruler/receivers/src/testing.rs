@@ -63,6 +63,7 @@ pub(crate) fn page(summary: &str) -> Notification {
             person: None,
             url: "https://tricord.example.com/ui/on-call?page=p1".to_owned(),
             acknowledge_url: ACKNOWLEDGE_URL.to_owned(),
+            incident_key: None,
         }),
         ..notification(summary)
     }

@@ -48,8 +48,12 @@ impl WebhookSender {
 
     pub(crate) async fn send(&self, notification: &Notification) -> Result<(), DeliveryError> {
         let body = if (1..notification.alerts.len()).contains(&self.max_alerts) {
-            // As in Alertmanager, the status and the common labels describe only the remaining alerts.
             let mut shortened = notification.clone();
+            // One firing alert must remain, so that the status is that of the whole group.
+            let first_firing = shortened.alerts.iter().position(NotifiedAlert::is_firing);
+            if let Some(index) = first_firing.filter(|index| *index >= self.max_alerts) {
+                shortened.alerts.swap(self.max_alerts - 1, index);
+            }
             shortened.truncated_alerts += shortened.alerts.drain(self.max_alerts..).count();
             webhook_body(&shortened)
         } else {

@@ -109,6 +109,17 @@ impl GroupBy {
 }
 
 impl RouteOptions {
+    /// Recreates a route that is no longer configured. Its other settings have their defaults.
+    #[must_use]
+    pub fn removed(
+        key: String,
+        receiver: String,
+        group_by: BTreeSet<String>,
+        group_interval_ms: i64,
+    ) -> Self {
+        Self { key, receiver, group_interval_ms, group_by: GroupBy::Labels(group_by), ..Self::defaults() }
+    }
+
     /// Returns the labels of the group to which the route assigns an alert with `labels`.
     #[must_use]
     pub fn group_labels(&self, labels: &LabelSet) -> LabelSet {
@@ -238,6 +249,21 @@ impl RouteTree {
         let mut routes = Vec::new();
         self.collect_matching(labels, &mut routes);
         routes
+    }
+
+    /// Like [`Self::matching`], but returns no route if only the root matches.
+    #[must_use]
+    pub fn matching_descendants(&self, labels: &LabelSet) -> Vec<&Arc<RouteOptions>> {
+        let mut routes = self.matching(labels);
+        routes.retain(|route| !Arc::ptr_eq(route, &self.options));
+        routes
+    }
+
+    /// Replaces the receiver of every route with the result of `rename`.
+    pub fn rename_receivers(&mut self, rename: &dyn Fn(&str) -> String) {
+        let options = Arc::make_mut(&mut self.options);
+        options.receiver = rename(&options.receiver);
+        self.children.iter_mut().for_each(|child| child.rename_receivers(rename));
     }
 
     /// Appends the matching descendants of this matching route, or the route itself if no child matches.

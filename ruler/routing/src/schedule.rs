@@ -5,6 +5,7 @@
 //! change repeats it, the first occurrence counts. Each shift ends at the next handover, so a rotation has
 //! neither gaps nor overlaps. Nobody is on call before the first handover or outside the working hours.
 
+mod swaps;
 #[cfg(test)]
 mod tests;
 
@@ -20,6 +21,7 @@ use tricord_model::time_units::{DAY_MS, HOUR_MS, MINUTE_MS};
 
 use crate::error::ConfigError;
 use crate::time_interval::{ScheduleHours, TimeInterval};
+use swaps::{OverrideCandidate, find_swaps};
 
 const MAX_ROTATION_DAYS: i64 = 366;
 const MAX_HOURS_INTERVALS: usize = 20;
@@ -46,7 +48,7 @@ pub struct ScheduleOverride {
     /// The substitute.
     pub person: String,
     /// Limits the override to the shifts of this person, whether they come from the rotation or from an older
-    /// override. `None` replaces anyone, and also fills gaps.
+    /// override. `None` replaces anyone, and also fills gaps. People who replace each other swap their shifts.
     pub replaces: Option<String>,
     /// The start, inclusive.
     pub start_ms: i64,
@@ -135,6 +137,12 @@ impl Schedule {
         &self.people
     }
 
+    /// Returns the time of the first handover.
+    #[must_use]
+    pub fn start_ms(&self) -> i64 {
+        self.handover_ms(0)
+    }
+
     /// Returns the person on call at `now_ms`. The cost does not depend on the age of the schedule.
     #[must_use]
     pub fn on_call(&self, overrides: &[&ScheduleOverride], now_ms: i64) -> Option<String> {
@@ -177,31 +185,52 @@ impl Schedule {
         &self,
         overrides: &[&'a ScheduleOverride],
         range: &Range<i64>,
-    ) -> Vec<&'a ScheduleOverride> {
-        let mut overlapping = overrides.to_vec();
-        overlapping.retain(|entry| {
-            entry.schedule == self.name && entry.start_ms < range.end && range.start < entry.end_ms
-        });
-        overlapping.sort_by_key(|entry| (entry.created_ms, &entry.id));
-        overlapping
+    ) -> Vec<OverrideCandidate<'a>> {
+        let mut own = overrides.to_vec();
+        own.retain(|entry| entry.schedule == self.name);
+        own.sort_by_key(|entry| (entry.created_ms, &entry.id));
+
+        let overlapping =
+            own.iter().copied().filter(|entry| entry.start_ms < range.end && range.start < entry.end_ms);
+        overlapping.map(|entry| OverrideCandidate::new(self, entry, &own)).collect()
     }
 
     /// Returns the person on call at `time_ms` and the ID of the deciding override. `overrides` must be sorted
     /// oldest first.
     fn assignment<'a>(
         &'a self,
-        overrides: &[&'a ScheduleOverride],
+        overrides: &[OverrideCandidate<'a>],
         time_ms: i64,
     ) -> Option<(&'a str, Option<&'a str>)> {
-        let scheduled = self.scheduled_person(time_ms);
-        let mut assignment = scheduled.map(|person| (person, None));
-        for entry in overrides.iter().filter(|entry| (entry.start_ms..entry.end_ms).contains(&time_ms)) {
+        let mut active = overrides.to_vec();
+        active.retain(|candidate| (candidate.entry.start_ms..candidate.entry.end_ms).contains(&time_ms));
+
+        // A shift belongs to the scheduled person until it is swapped. A substitute only covers it.
+        let mut owner = self.scheduled_person(time_ms);
+        let mut assignment = owner.map(|person| (person, None));
+        let mut applied_swaps = Vec::new();
+        for (candidate, swap) in active.iter().zip(find_swaps(&active)) {
+            let entry = candidate.entry;
             let (replaces, current) = (entry.replaces.as_deref(), assignment.map(|(person, _)| person));
-            if replaces.is_none() || replaces == scheduled || replaces == current {
-                assignment = Some((entry.person.as_str(), Some(entry.id.as_str())));
+            let is_match = replaces.is_none() || replaces == owner || replaces == current;
+            if !is_match || swap.is_some_and(|swap| applied_swaps.contains(&swap)) {
+                continue;
+            }
+
+            assignment = Some((entry.person.as_str(), Some(entry.id.as_str())));
+            applied_swaps.extend(swap);
+            if swap.is_some() && replaces == owner {
+                owner = Some(entry.person.as_str());
             }
         }
         assignment
+    }
+
+    /// Returns whether a turn of `person` in the rotation overlaps `range`, which must not be empty.
+    fn has_turn(&self, person: &str, range: Range<i64>) -> bool {
+        let Some(last) = self.turn_at(range.end - 1) else { return false };
+        let turns = self.turn_at(range.start).unwrap_or(0)..=last;
+        turns.take(self.people.len()).any(|turn| self.people[turn as usize % self.people.len()] == person)
     }
 
     /// Returns the person on call at `time_ms` if there are no overrides.
@@ -239,11 +268,12 @@ impl Schedule {
     }
 
     /// Returns the first time after `time_ms` at which the person on call can change.
-    fn next_boundary_ms(&self, overrides: &[&ScheduleOverride], time_ms: i64) -> i64 {
+    fn next_boundary_ms(&self, overrides: &[OverrideCandidate<'_>], time_ms: i64) -> i64 {
         let handover_ms = self.handover_ms(self.turn_at(time_ms).map_or(0, |turn| turn + 1));
         let hours =
             self.hours.iter().filter_map(|interval| next_hours_boundary_ms(interval, &self.zone, time_ms));
-        let overrides = overrides.iter().flat_map(|entry| [entry.start_ms, entry.end_ms]);
+        let overrides =
+            overrides.iter().flat_map(|candidate| [candidate.entry.start_ms, candidate.entry.end_ms]);
         hours.chain(overrides).filter(|boundary_ms| *boundary_ms > time_ms).fold(handover_ms, i64::min)
     }
 }

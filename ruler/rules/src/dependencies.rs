@@ -54,8 +54,7 @@ impl RuleDependencies {
             inputs.iter().enumerate().any(|(index, rule_inputs)| rule_inputs.range(index..).next().is_some());
         Self {
             batches: (0..count).map(batch).collect(),
-            needs_sequential_evaluation: reads_self_or_later
-                || rules.iter().any(|rule| rule.expression.promql().is_some_and(uses_query_range)),
+            needs_sequential_evaluation: reads_self_or_later || rules.iter().any(Rule::uses_query_range),
             inputs,
         }
     }
@@ -78,6 +77,14 @@ impl RuleDependencies {
     #[must_use]
     pub fn needs_sequential_evaluation(&self) -> bool {
         self.needs_sequential_evaluation
+    }
+}
+
+impl Rule {
+    /// Returns whether a range query can have other results than the rule's single evaluations.
+    #[must_use]
+    pub fn uses_query_range(&self) -> bool {
+        self.expression.promql().is_some_and(uses_query_range)
     }
 }
 

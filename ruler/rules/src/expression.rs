@@ -6,6 +6,7 @@ use tricord_model::METRIC_NAME;
 use tricord_promql::ast::Expr;
 use tricord_promql::parser::{ParseError, ParserOptions};
 use tricord_traceql::ast::Body;
+use tricord_traceql::value::Value;
 
 use crate::error::QueryError;
 
@@ -100,6 +101,18 @@ impl RuleExpression {
     #[must_use]
     pub fn text(&self) -> &str {
         &self.text
+    }
+
+    /// Returns the query to run. A TraceQL rule selects spans by their end, because that is when they are exported.
+    #[must_use]
+    pub fn query_text(&self) -> String {
+        let is_traceql = self.language == QueryLanguage::TraceQl;
+        let Some(Ok(mut query)) = is_traceql.then(|| tricord_traceql::parse(&self.text)) else {
+            return self.text.clone();
+        };
+
+        query.hints.push(("by_end".to_owned(), Value::Bool(true)));
+        query.to_string()
     }
 
     /// Returns the specified or detected language.

@@ -22,7 +22,7 @@ pub use error::RuleError;
 pub use read::ReadOptions;
 pub(crate) use rollup::{BUCKET_LABEL, QUANTILE_LABEL, QUANTILES_ERROR};
 pub use rollup::{Rollup, RollupKind};
-pub use scheduled::{ScheduledRule, ScheduledTask};
+pub use scheduled::{MAX_LATENESS_MS, ScheduledRule, ScheduledTask};
 pub use sql::SqlSink;
 
 use crate::alert_template::AlertTemplate;
@@ -123,7 +123,8 @@ impl Rule {
     }
 
     /// Returns the labels that a recording rule writes for one series of its query result.
-    pub(crate) fn output_labels(&self, labels: &Labels) -> Labels {
+    #[must_use]
+    pub fn output_labels(&self, labels: &Labels) -> Labels {
         let mut builder = labels.to_builder();
         builder.set(METRIC_NAME, &self.name);
         set_all(&mut builder, &self.labels);

@@ -18,15 +18,21 @@
 //! state of a group that another process evaluated.
 //!
 //! A [`ScheduledRule`] runs once per period instead. [`RollupAggregator`] computes one period of a roll-up.
+//! [`ScheduledMetrics`] adapts the expressions that read the results of such rules.
 
 mod alert_template;
+mod data_gap;
 mod dependencies;
 mod error;
 mod expression;
 mod file;
 mod language_guess;
+mod late_data;
+mod partial_data;
+mod recheck_policy;
 mod rollup;
 mod schedule;
+mod scheduled_metrics;
 mod settings;
 mod state;
 mod vector_element;
@@ -35,17 +41,20 @@ pub use dependencies::{RuleDependencies, supports_range_evaluation};
 pub use error::QueryError;
 pub use expression::{QueryLanguage, RuleExpression};
 pub use file::{
-    AlertingRule, ReadOptions, Rollup, RollupKind, Rule, RuleError, RuleFile, RuleGroup, RuleKind,
-    ScheduledRule, ScheduledTask, SqlSink,
+    AlertingRule, MAX_LATENESS_MS, ReadOptions, Rollup, RollupKind, Rule, RuleError, RuleFile, RuleGroup,
+    RuleKind, ScheduledRule, ScheduledTask, SqlSink,
 };
 pub use language_guess::starts_with_selector;
+pub use late_data::{LATE_FIRING_MS, LateDataPolicy, ResultTrend};
 pub use rollup::{
-    IncrementBalance, Increments, InputLedger, RollupAggregator, RollupQuery, RollupResult,
-    add_zero_increments,
+    EDIT_NOTICE, GapSearch, IncrementBalance, Increments, InputLedger, LOST_TAGS_NOTICE, OLD_SAMPLES_NOTICE,
+    ROLLUP_NOTICES, RollupAggregator, RollupQuery, RollupResult, add_zero_increments,
 };
 pub use schedule::GroupSchedule;
+pub use scheduled_metrics::{MetricReader, ScheduledMetrics};
 pub use settings::EvaluationSettings;
 pub use state::{
-    Alert, AlertNotification, AlertState, GroupState, Outage, RuleHealth, RuleOutcome, RuleState,
+    ALERT_NAME_LABEL, ALERTS, Alert, AlertNotification, AlertState, FiringHistory, GroupState, LATE_ALERTS,
+    Outage, PartialResult, RuleHealth, RuleOutcome, RuleState, SettledResults,
 };
 pub use vector_element::{TemplateQueryFn, VectorElement, samples_at_step};

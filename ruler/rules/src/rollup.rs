@@ -3,9 +3,10 @@
 //! Counters, histograms and gauge statistics are PromQL aggregations, which the data nodes compute. An
 //! `anchored` increase starts at the last sample before the period and is not extrapolated, so the increases
 //! of consecutive periods add up exactly. PromQL cannot build a histogram from floats, so `distribution` does
-//! that from raw samples.
+//! that from raw samples. `gaps` adds the increases of series whose last sample is older than the lookback.
 
 mod distribution;
+mod gaps;
 mod late_samples;
 #[cfg(test)]
 mod tests;
@@ -16,8 +17,8 @@ use std::sync::Arc;
 
 use tricord_model::text::{format_duration, quote};
 use tricord_model::{
-    CounterResetHint, FloatHistogram, Labels, METRIC_NAME, Matcher, Sample, SampleValue, SeriesPoints,
-    is_stale,
+    CounterResetHint, DeletionSpec, FloatHistogram, Labels, METRIC_NAME, Matcher, Sample, SampleValue,
+    SeriesPoints, TagMapping, is_stale,
 };
 use tricord_promql::ast::Grouping;
 use xxhash_rust::xxh3::xxh3_64;
@@ -26,14 +27,31 @@ use crate::error::QueryError;
 use crate::file::{BUCKET_LABEL, QUANTILE_LABEL, QUANTILES_ERROR, Rollup, RollupKind, ScheduledRule};
 use crate::vector_element::VectorElement;
 use distribution::GaugeDistribution;
+pub use gaps::GapSearch;
+use late_samples::accumulate;
 pub use late_samples::{IncrementBalance, Increments, InputLedger};
 
 const MAX_OUTPUT_SERIES: usize = 50_000;
 /// Maximum number of buckets in all histograms that one period builds from gauges.
 const MAX_BUCKETS: usize = 2_000_000;
 const NOT_FINITE_WARNING: &str = "ignored values that are NaN or infinite";
+const DOWNSAMPLED_WARNING: &str = "counted only the kept samples of downsampled input";
 const NOT_A_GAUGE_ERROR: &str = "the selector matches native histograms; use type: histogram";
 const NOT_A_HISTOGRAM_ERROR: &str = "the selector matches floats; use type: counter or type: gauge";
+
+/// A new series cannot be distinguished from one that resumes after the longest gap that is searched.
+const NEW_SERIES_NOTICE: &str = "some series started above zero, or resumed after more than 8 days; \
+     their increase before the period is not counted";
+/// Data nodes track the oldest changed timestamp by tenant, not by metric, and lose it when they restart.
+pub const OLD_SAMPLES_NOTICE: &str =
+    "the tenant may have received samples that are too old for this rule to count";
+/// The sample counts from before an edit cannot be compared with those of another selector or interval.
+pub const EDIT_NOTICE: &str = "the rule was edited; late samples of earlier periods may not be counted";
+/// The data may have a new owner, or may be no input of the rule.
+pub const LOST_TAGS_NOTICE: &str =
+    "some of the tenant's data resumed after a pause of days, and may have lost its tags";
+/// The warnings that also occur if the output is correct, and therefore fire no alert.
+pub const ROLLUP_NOTICES: [&str; 4] = [NEW_SERIES_NOTICE, OLD_SAMPLES_NOTICE, EDIT_NOTICE, LOST_TAGS_NOTICE];
 
 /// An instant query that computes one output metric of a period. Evaluate it at the end of the period, with
 /// [`Rollup::lookback_ms`] as the lookback delta.
@@ -61,6 +79,8 @@ pub struct RollupAggregator {
     labels: BTreeMap<String, String>,
     rollup: Rollup,
     grouping: Grouping,
+    /// The tags for the series that are grouped here instead of by a query.
+    tags: Option<Arc<TagMapping>>,
     period: Range<i64>,
     values: BTreeMap<Labels, SampleValue>,
     distributions: BTreeMap<Labels, GaugeDistribution>,
@@ -77,12 +97,28 @@ impl RollupAggregator {
             labels: rule.labels.clone(),
             rollup: rollup.clone(),
             grouping: effective_grouping(&rollup.grouping, &rule.labels),
+            tags: None,
             period,
             values: BTreeMap::new(),
             distributions: BTreeMap::new(),
             bucket_count: 0,
             warnings: BTreeSet::new(),
         }
+    }
+
+    /// Returns the label names whose tags the caller must pass to [`Self::set_tags`] before it adds any input.
+    #[must_use]
+    pub fn tag_candidates(&self) -> Vec<String> {
+        if self.rollup.kind == RollupKind::GaugeStats {
+            return Vec::new();
+        }
+        let selected = self.rollup.matchers.iter().map(|matcher| &matcher.name);
+        selected.chain(&self.grouping.labels).cloned().collect()
+    }
+
+    /// Sets the tags among [`Self::tag_candidates`].
+    pub fn set_tags(&mut self, tags: Option<Arc<TagMapping>>) {
+        self.tags = tags;
     }
 
     /// Returns the queries whose results the caller must pass to [`Self::add_result`].
@@ -113,14 +149,23 @@ impl RollupAggregator {
     /// Returns the queries whose results add up to the number of input samples in a period of this length.
     #[must_use]
     pub fn count_queries(&self) -> Vec<String> {
-        let kind = self.rollup.kind;
-        let suffixes: &[&str] = if kind.is_cumulative() { kind.suffixes() } else { &[""] };
         let range = format_duration(self.period.end - self.period.start);
-
-        suffixes
+        self.input_suffixes()
             .iter()
             .map(|suffix| format!("sum(count_over_time({}[{range}]))", self.format_selector(suffix)))
             .collect()
+    }
+
+    /// Returns whether `deletion` can remove samples of the input metric between `start_ms` and the end of the period.
+    #[must_use]
+    pub fn may_lose_input(&self, deletion: &DeletionSpec, start_ms: i64) -> bool {
+        let is_selected = |suffix: &&str| {
+            let name = format!("{}{suffix}", self.rollup.metric);
+            let allows_name = |matcher: &Matcher| matcher.name != METRIC_NAME || matcher.matches(&name);
+            deletion.selectors.iter().any(|selector| selector.iter().all(allows_name))
+        };
+        let overlaps = deletion.start_ms <= self.period.end && deletion.end_ms >= start_ms;
+        overlaps && self.input_suffixes().iter().any(is_selected)
     }
 
     /// Returns a hash of the period's length and of the settings that determine its output. Only results with
@@ -139,7 +184,7 @@ impl RollupAggregator {
     /// Returns the selector whose raw samples the caller must pass to [`Self::add_samples`], if there is one.
     #[must_use]
     pub fn raw_selector(&self) -> Option<Vec<Matcher>> {
-        matches!(self.rollup.kind, RollupKind::GaugeHistogram { .. }).then(|| self.selector(""))
+        matches!(self.rollup.kind, RollupKind::GaugeHistogram { .. }).then(|| self.stored_selector(""))
     }
 
     /// Adds the result of one of [`Self::queries`], with its PromQL warnings.
@@ -178,7 +223,7 @@ impl RollupAggregator {
                     }
                 }
             }
-            self.values.insert(labels, value);
+            accumulate(&mut self.values, &labels, &value);
             check_limit(self.values.len(), MAX_OUTPUT_SERIES, "series")?;
         }
         Ok(())
@@ -191,6 +236,10 @@ impl RollupAggregator {
     /// If the series is not a gauge, or the output has too many series or buckets.
     pub fn add_samples(&mut self, labels: &Labels, points: &SeriesPoints) -> Result<(), QueryError> {
         let RollupKind::GaugeHistogram { schema } = self.rollup.kind else { return Ok(()) };
+        let Some(kept) = self.group_labels(labels) else { return Ok(()) };
+        if points.downsampling.is_some() {
+            self.warnings.insert(DOWNSAMPLED_WARNING.to_owned());
+        }
         if !points.histograms.is_empty() {
             return Err(QueryError(NOT_A_GAUGE_ERROR.to_owned()));
         }
@@ -201,8 +250,6 @@ impl RollupAggregator {
         if values.peek().is_none() {
             return Ok(());
         }
-        let Grouping { without, labels: listed } = &self.grouping;
-        let kept = labels.filtered(|name| listed.iter().any(|label| label == name) != *without);
         let labels = self.output_labels(&kept, "")?;
         let distribution = self.distributions.entry(labels).or_insert_with(|| GaugeDistribution::new(schema));
         let previous_count = distribution.bucket_count();
@@ -228,6 +275,11 @@ impl RollupAggregator {
         }
     }
 
+    fn input_suffixes(&self) -> &'static [&'static str] {
+        let kind = self.rollup.kind;
+        if kind.is_cumulative() { kind.suffixes() } else { &[""] }
+    }
+
     fn selector(&self, suffix: &str) -> Vec<Matcher> {
         let mut matchers = vec![Matcher::equal(METRIC_NAME, &format!("{}{suffix}", self.rollup.metric))];
         matchers.extend_from_slice(&self.rollup.matchers);
@@ -235,10 +287,27 @@ impl RollupAggregator {
     }
 
     fn format_selector(&self, suffix: &str) -> String {
-        let to_text = |matcher: &Matcher| {
-            format!("{}{}{}", quote(&matcher.name), matcher.op.as_str(), quote(&matcher.value))
-        };
-        format!("{{{}}}", self.selector(suffix).iter().map(to_text).collect::<Vec<_>>().join(", "))
+        format_matchers(&self.selector(suffix))
+    }
+
+    /// Returns the selector without its matchers on tags, which [`Self::group_labels`] applies.
+    fn stored_selector(&self, suffix: &str) -> Vec<Matcher> {
+        let selector = self.selector(suffix);
+        match &self.tags {
+            Some(tags) => tags.without_tags(&selector),
+            None => selector,
+        }
+    }
+
+    /// Returns the kept labels of a stored series, or `None` if its tags are not selected. As in PromQL, the tags are
+    /// those at the end of the period.
+    fn group_labels(&self, stored: &Labels) -> Option<Labels> {
+        let Grouping { without, labels: listed } = &self.grouping;
+        let is_kept = |name: &str| listed.iter().any(|label| label == name) != *without;
+        let Some(tags) = &self.tags else { return Some(stored.filtered(is_kept)) };
+
+        let tagged = tags.labels_at(stored, self.period.end);
+        tags.satisfies(&tagged, &self.rollup.matchers).then(|| tagged.filtered(is_kept))
     }
 
     fn output_labels(&self, kept: &Labels, suffix: &str) -> Result<Labels, String> {
@@ -252,6 +321,13 @@ impl RollupAggregator {
         }
         Ok(builder.finish())
     }
+}
+
+fn format_matchers(matchers: &[Matcher]) -> String {
+    let to_text = |matcher: &Matcher| {
+        format!("{}{}{}", quote(&matcher.name), matcher.op.as_str(), quote(&matcher.value))
+    };
+    format!("{{{}}}", matchers.iter().map(to_text).collect::<Vec<_>>().join(", "))
 }
 
 /// Returns the grouping that a rule needs. It drops the labels that the rule sets, because series that differ

@@ -4,10 +4,15 @@
 //! write. [`GroupState::commit`] applies the outcome only after they are written, so an evaluation can be
 //! retried after any failure.
 
+mod adoption;
 mod alerts;
+mod early_alerts;
+mod late_results;
+mod missed;
 mod notifications;
 mod outage;
 mod rebuild;
+mod settled;
 mod staleness;
 #[cfg(test)]
 mod tests;
@@ -17,16 +22,21 @@ use std::sync::Arc;
 
 use tricord_model::{Labels, Sample};
 
-pub(crate) use alerts::{ALERT_NAME_LABEL, ALERTS, ALERTS_FOR_STATE};
-pub use alerts::{Alert, AlertState};
+pub(crate) use alerts::ALERTS_FOR_STATE;
+pub use alerts::{ALERT_NAME_LABEL, ALERTS, Alert, AlertState, LATE_ALERTS};
+pub use early_alerts::PartialResult;
 pub use notifications::AlertNotification;
 pub use outage::Outage;
+pub use settled::{FiringHistory, SettledResults};
 
 use crate::alert_template::{ByteBudget, TemplateContext};
 use crate::file::{Rule, RuleGroup};
 use crate::settings::EvaluationSettings;
 use crate::vector_element::{TemplateQueryFn, VectorElement};
+use adoption::StoredOutput;
 use alerts::AlertMap;
+use early_alerts::EarlyAlerts;
+use late_results::LateResults;
 use staleness::StaleSeries;
 
 /// The result of a rule's last evaluation.
@@ -47,9 +57,15 @@ pub struct RuleState {
     /// The series written by the last successful evaluation.
     series: BTreeSet<Labels>,
     alerts: AlertMap,
+    /// The alerts that ended before they were sent as firing.
+    missed: AlertMap,
+    early: EarlyAlerts,
     health: RuleHealth,
     last_eval_ms: Option<i64>,
     last_success_ms: Option<i64>,
+    late: LateResults,
+    /// The output of a previous process that is still to be adopted, oldest first.
+    stored: Vec<StoredOutput>,
 }
 
 impl RuleState {
@@ -67,7 +83,10 @@ impl RuleState {
 
     /// Returns the pending and firing alerts with their labels.
     pub fn active_alerts(&self) -> impl Iterator<Item = (&Labels, &Alert)> {
-        self.alerts.iter().filter(|(_, alert)| alert.state != AlertState::Inactive)
+        let regular = self.alerts.iter().filter(|(labels, _)| !self.early.has_fired(labels));
+        regular
+            .chain(self.early.visible(&self.alerts))
+            .filter(|(_, alert)| alert.state != AlertState::Inactive)
     }
 }
 
@@ -82,6 +101,12 @@ pub struct GroupState {
     /// evaluated later may continue them.
     stale_candidates: BTreeSet<Labels>,
     outages: Vec<Outage>,
+    /// The time to which the clock was last set back.
+    rewound_to_ms: i64,
+    are_heartbeats_withheld: bool,
+    is_replaying: bool,
+    /// A previous process has sent the alerts that ended before this time.
+    unsent_since_ms: i64,
 }
 
 /// The result of evaluating one rule. Write its samples before passing it to [`GroupState::commit`].
@@ -151,7 +176,17 @@ impl GroupState {
     #[must_use]
     pub fn new(group: Arc<RuleGroup>, settings: Arc<EvaluationSettings>) -> Self {
         let rules = vec![RuleState::default(); group.rules.len()];
-        Self { group, settings, rules, stale_candidates: BTreeSet::new(), outages: Vec::new() }
+        Self {
+            group,
+            settings,
+            rules,
+            stale_candidates: BTreeSet::new(),
+            outages: Vec::new(),
+            rewound_to_ms: i64::MIN,
+            are_heartbeats_withheld: false,
+            is_replaying: false,
+            unsent_since_ms: i64::MIN,
+        }
     }
 
     /// Returns the group definition.
@@ -203,12 +238,19 @@ impl GroupState {
         };
         let evaluated = result.map_err(RuleFailure::from).and_then(|result| match definition.alerting() {
             None => recording_rule_samples(definition, result, self.group.limit)
-                .map(|samples| (samples, AlertMap::new())),
+                .map(|samples| (state.late.correct(samples, eval_ms), AlertMap::new())),
             Some(alerting) => {
-                let present = alerts::alerts_in_result(definition, alerting, result, &template_context)?;
+                let present = alerts::alerts_in_result(
+                    definition,
+                    alerting,
+                    result,
+                    &state.late.alerts,
+                    &template_context,
+                )?;
                 let mut alerts = state.alerts.clone();
-                alerts::advance(&mut alerts, present, alerting, eval_ms, self.outage_at(eval_ms));
-                alerts::check_limit(&alerts, self.group.limit)?;
+                let outage = self.outage_for_rule(rule_index, eval_ms);
+                alerts::advance(&mut alerts, present, alerting, eval_ms, outage, state.late.awaits_recheck);
+                alerts::check_limit(&alerts, self.group.limit, state.late.alerts.len())?;
                 Ok((alerts::samples(&alerts), alerts))
             }
         });
@@ -244,7 +286,12 @@ impl GroupState {
         state.health = RuleHealth::Good;
         state.last_success_ms = Some(outcome.eval_ms);
         (state.series, state.alerts) = (next.series, next.alerts);
+        state.adopt_stored_output(outcome.eval_ms);
         next.stale.update_candidates(&mut self.stale_candidates);
+        self.collect_missed_alerts(outcome.rule_index, outcome.eval_ms);
+        if let Some(state) = self.rules.get_mut(outcome.rule_index) {
+            state.merge_early_alerts(outcome.eval_ms);
+        }
     }
 
     /// Replaces the group definition and settings. A rule with the same kind, name and labels keeps its
@@ -256,8 +303,14 @@ impl GroupState {
         for rule in &group.rules {
             let matching =
                 old.iter_mut().find(|old| old.as_ref().is_some_and(|(old, _)| old.has_same_identity(rule)));
-            let old_state = matching.and_then(Option::take).map(|(_, state)| state);
-            self.rules.push(old_state.unwrap_or_default());
+            let (old_rule, mut state) =
+                matching.and_then(Option::take).unwrap_or((rule, RuleState::default()));
+
+            // The next recheck of a PromQL rule ends only after the next evaluation.
+            if old_rule.expression != rule.expression || rule.expression.promql().is_none() {
+                state.late = LateResults::default();
+            }
+            self.rules.push(state);
         }
         self.stale_candidates.extend(old.into_iter().flatten().flat_map(|(_, state)| state.series));
         (self.group, self.settings) = (group, settings);
@@ -269,6 +322,7 @@ impl GroupState {
         let shift = |time_ms: i64| if time_ms > to_ms { time_ms - (from_ms - to_ms) } else { time_ms };
 
         for (rule, state) in self.group.rules.iter().zip(&mut self.rules) {
+            state.merge_early_alerts(i64::MAX);
             state.last_eval_ms = state.last_eval_ms.map(shift);
             state.last_success_ms = state.last_success_ms.map(shift);
 
@@ -278,12 +332,16 @@ impl GroupState {
                 alert.fired_ms = alert.fired_ms.map(shift);
                 alert.keep_firing_since_ms = alert.keep_firing_since_ms.map(shift);
                 alert.resolved_ms = alert.resolved_ms.map(shift);
+                alert.sent_on_time_ms = alert.sent_on_time_ms.map(shift);
                 alert.last_sent_ms = alert.last_sent_ms.and(Some(i64::MIN));
                 if alert.state == AlertState::Firing {
                     alert.active_since_ms = alert.active_since_ms.min(to_ms.saturating_sub(for_ms));
                 }
             }
         }
+
+        self.unsent_since_ms = self.unsent_since_ms.min(to_ms);
+        self.rewound_to_ms = to_ms;
 
         // The recently scraped samples are now in the future, which leaves a gap before `to_ms`.
         self.outages = vec![Outage { start_ms: to_ms - (from_ms - to_ms), end_ms: to_ms }];

@@ -74,6 +74,7 @@ type PlainTextError = (StatusCode, String);
 
 impl ConfigApi {
     async fn all_groups(&self) -> Result<Arc<GroupSet>, PlainTextError> {
+        self.context.groups.refresh_for_read().await;
         self.context.groups.all().await.map_err(store_error_response)
     }
 

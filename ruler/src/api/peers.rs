@@ -83,6 +83,16 @@ pub(super) async fn fetch_groups(
     peer_groups
 }
 
+/// Returns the warnings of the peers that respond. Only a ruler that sends alerts notices a failing Alertmanager.
+pub(super) async fn fetch_alertmanager_warnings(peers: &[String], headers: &HeaderMap) -> Vec<String> {
+    let requests =
+        peers.iter().map(|peer| fetch_from_peer::<Value>(peer, "/api/v1/alertmanagers", &[], headers));
+    let responses: Vec<Value> = join_all(requests).await.into_iter().flatten().collect();
+
+    let warnings = responses.iter().filter_map(|response| response["warnings"].as_array()).flatten();
+    warnings.filter_map(Value::as_str).map(str::to_owned).collect()
+}
+
 #[cfg(test)]
 mod tests {
     use serde_json::json;

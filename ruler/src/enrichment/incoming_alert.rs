@@ -74,6 +74,7 @@ impl AlertEnricher {
             annotations: alert.annotations,
             starts_at_ms: (alert.starts_at_ms > 0).then_some(alert.starts_at_ms),
             ends_at_ms: (alert.ends_at_ms > 0).then_some(alert.ends_at_ms),
+            lifetime_ms: None,
             generator_url: alert.generator_url,
         };
         sender.prepare_alerts(notifications).into_iter().map(to_incoming).collect()

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tricord_rules::Outage;
 
-use super::ActiveGroup;
+use super::{ActiveGroup, EarlyProgress};
 use crate::evaluation::GroupEvaluator;
 
 /// A shorter interruption, such as a failover, leaves no gap in the data that alerts would notice.
@@ -44,16 +44,28 @@ impl ActiveGroup {
         self.stored_until_ms = self.stored_until_ms.min(to_ms);
         self.available_ms = to_ms;
         self.progress.clear();
+        self.early = EarlyProgress::default();
     }
 
     /// Records an outage if the next evaluation is overdue because no ruler ran or data was unavailable.
     pub(super) fn detect_outage(&mut self, evaluator: &GroupEvaluator, now_ms: i64) {
         let evaluated_ms = self.last_eval_ms.max(self.stored_until_ms);
+        if let Some(outage) = self.find_outage(evaluator, evaluated_ms, now_ms) {
+            Arc::make_mut(&mut self.state).add_outage(outage);
+        }
+    }
+
+    /// Returns the outage since `evaluated_ms`, if the evaluation after that is overdue.
+    pub(super) fn find_outage(
+        &self,
+        evaluator: &GroupEvaluator,
+        evaluated_ms: i64,
+        now_ms: i64,
+    ) -> Option<Outage> {
         let expected_ms = self.schedule.after(evaluated_ms).max(self.available_ms);
         let min_outage_ms = MIN_OUTAGE_MS.min(evaluator.context.queries.lookback_ms());
 
-        if now_ms.saturating_sub(expected_ms) > min_outage_ms {
-            Arc::make_mut(&mut self.state).add_outage(Outage { start_ms: evaluated_ms, end_ms: now_ms });
-        }
+        let is_overdue = now_ms.saturating_sub(expected_ms) > min_outage_ms;
+        is_overdue.then_some(Outage { start_ms: evaluated_ms, end_ms: now_ms })
     }
 }

@@ -15,6 +15,7 @@ pub mod correlate;
 pub mod correlation;
 pub mod entities;
 pub mod erasure;
+pub mod heartbeats;
 pub mod impact;
 pub mod incidents;
 pub mod inspection;

@@ -1,4 +1,4 @@
-//! The change probe, with which the result cache finds out which of its steps are still valid.
+//! The change probe, with which the result cache validates its steps, and a live tail detects late lines.
 
 use std::collections::BTreeMap;
 
@@ -37,9 +37,12 @@ impl Default for ChangeSummary {
 }
 
 impl ChangeSummary {
-    /// Adds the summary of other shards.
-    pub fn merge(&mut self, mut other: Self) {
-        self.positions.append(&mut other.positions);
+    /// Adds the summary of other shards or of another tenant.
+    pub fn merge(&mut self, other: Self) {
+        for (shard, seq) in other.positions {
+            let position = self.positions.entry(shard).or_insert(seq);
+            *position = seq.min(*position);
+        }
         self.unchanged_before_ms = self.unchanged_before_ms.min(other.unchanged_before_ms);
         self.cacheable_from_ms = self.cacheable_from_ms.max(other.cacheable_from_ms);
     }

@@ -70,7 +70,7 @@ pub struct FragmentStats {
     #[serde(default, skip_serializing_if = "is_default")]
     #[serde(rename = "standing_spans")]
     pub weighted_spans: u64,
-    /// Whether the requested trace was dropped by sampling.
+    /// Whether sampling dropped spans of the requested trace, or may have dropped spans that a scan would count.
     #[serde(default, skip_serializing_if = "is_default")]
     #[serde(rename = "left_out")]
     pub is_sampled_out: bool,

@@ -1,10 +1,10 @@
 //! Fragments and results for log queries: lines, metric series and streams.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use tricord_model::codec::{CodecError, Reader, Writer};
-use tricord_model::{Labels, Matcher, allocation};
+use tricord_model::{Labels, Matcher, Seq, ShardId, allocation};
 
 /// A query for log lines.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -23,6 +23,26 @@ pub struct LogLinesQuery {
     #[serde(default)]
     #[serde(rename = "from")]
     pub cursor: Option<LogCursor>,
+    /// If set, returns only the lines that certain WAL entries have added. The query must be forward.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub arrived: Option<Box<ArrivalFilter>>,
+}
+
+impl LogLinesQuery {
+    /// Returns the maximum number of lines in the result.
+    #[must_use]
+    pub fn max_lines(&self) -> usize {
+        self.arrived.as_ref().map_or(self.limit, |filter| filter.limit) as usize
+    }
+}
+
+/// Selects log lines by their arrival. The partial is marked as truncated if the WAL no longer has all entries.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ArrivalFilter {
+    /// For each shard, the entries after the first position, up to and including the second, which must be committed.
+    pub entries: BTreeMap<ShardId, (Seq, Seq)>,
+    /// Replaces [`LogLinesQuery::limit`]. Set that to 0, so that a data node that ignores this filter returns no lines.
+    pub limit: u32,
 }
 
 /// A position between two lines of a query result. It is the same on every replica, whether the lines are in

@@ -249,7 +249,7 @@ pub struct OperationStats {
     pub spans: u64,
     /// The sum of the sampling weights of those spans.
     pub weighted_spans: u64,
-    /// Whether a summary covers a time whose stored traces have been sampled.
+    /// Whether the query covers a time whose stored traces have been sampled.
     #[serde(default)]
     pub has_sampled_storage: bool,
 }

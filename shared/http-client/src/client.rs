@@ -15,6 +15,7 @@ use crate::error::HttpError;
 use crate::oauth2::TokenSource;
 use crate::response::describe_rejection;
 use crate::settings::{Credentials, HttpAuth, HttpSettings};
+use crate::trace::{self, RequestTrace};
 use crate::transport::Transport;
 
 const MAX_REDIRECTS: usize = 10;
@@ -106,6 +107,31 @@ impl HttpClient {
         self.request(url, headers, Some((Method::PUT, body))).await
     }
 
+    /// Like [`HttpClient::get`], but returns only the status, and fills in `trace`. The client's settings must come
+    /// from [`HttpSettings::for_probes`].
+    ///
+    /// # Errors
+    /// Same as [`HttpClient::get`].
+    #[tricord_runtime::boxed_future]
+    pub async fn fetch_status(&self, url: &Url, trace: &RequestTrace) -> Result<u16, HttpError> {
+        let session = self.cached_session().await?;
+        let credentials = session.credential_headers().await?;
+
+        let headers = HeaderMap::new();
+        let response = trace.scope(self.send(&session.transport, url, &headers, &credentials, None)).await?;
+        Ok(response.status().as_u16())
+    }
+
+    /// Opens and closes a connection to the host and port of `url`, and fills in `trace`. The caller applies a timeout.
+    ///
+    /// # Errors
+    /// If the connection or the TLS handshake fails, or the settings have a proxy.
+    #[tricord_runtime::boxed_future]
+    pub async fn connect(&self, url: &Url, uses_tls: bool, trace: &RequestTrace) -> Result<(), HttpError> {
+        let session = self.cached_session().await?;
+        trace.scope(session.transport.connect(url, uses_tls)).await.map_err(HttpError)
+    }
+
     /// Returns whether `text` contains a password or header value that the client sends, or, with OAuth 2.0,
     /// any bearer token.
     #[must_use]
@@ -166,6 +192,7 @@ impl HttpClient {
     ) -> Result<Response, String> {
         let mut target = url.clone();
         for redirects in 0..=MAX_REDIRECTS {
+            trace::record_request(redirects, target.scheme() == "https");
             let is_trusted = redirects == 0 || may_forward_credentials(url, &target);
             let mut request = match &body {
                 Some((method, body)) => transport.request(method.clone(), &target).body(body.clone()),

@@ -6,7 +6,7 @@
 //!
 //! Errors are messages for the operator. They contain neither secrets nor request URLs.
 //!
-//! Scraping, service discovery, Alertmanager queues, receivers and federation all use this client.
+//! Scraping, probes, service discovery, Alertmanager queues, receivers and federation all use this client.
 
 mod client;
 mod config;
@@ -17,6 +17,7 @@ mod response;
 mod secret;
 mod settings;
 mod tls;
+mod trace;
 mod transport;
 
 pub use client::HttpClient;
@@ -27,3 +28,4 @@ pub use response::{error_message, read_body};
 pub use secret::{InlineOrFile, Secret, SecretRef, redact_value};
 pub use settings::HttpSettings;
 pub use tls::{TlsConfig, TlsMaterial, TlsSettings};
+pub use trace::{RequestTrace, TraceSummary};

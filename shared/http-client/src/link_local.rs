@@ -5,9 +5,13 @@
 //! changes later therefore cannot bypass the check.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::pin::Pin;
+use std::task::{Context, Poll};
 
+use hyper_util::client::legacy::connect::dns;
 use reqwest::Url;
 use reqwest::dns::{Addrs, Name, Resolve, Resolving};
+use tower::Service;
 
 use crate::error::HttpError;
 
@@ -54,12 +58,27 @@ pub async fn resolve(host: &str, port: u16) -> Result<Vec<SocketAddr>, HttpError
     Ok(addresses)
 }
 
-/// Lets reqwest use [`resolve`]. It is not called for IP addresses.
+/// Lets reqwest and hyper use [`resolve`]. It is not called for IP addresses.
+#[derive(Clone)]
 pub(crate) struct CheckedResolver;
 
 impl Resolve for CheckedResolver {
     fn resolve(&self, name: Name) -> Resolving {
         Box::pin(async move { Ok(Box::new(resolve(name.as_str(), 0).await?.into_iter()) as Addrs) })
+    }
+}
+
+impl Service<dns::Name> for CheckedResolver {
+    type Response = std::vec::IntoIter<SocketAddr>;
+    type Error = HttpError;
+    type Future = Pin<Box<dyn Future<Output = Result<Self::Response, HttpError>> + Send>>;
+
+    fn poll_ready(&mut self, _context: &mut Context<'_>) -> Poll<Result<(), HttpError>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, name: dns::Name) -> Self::Future {
+        Box::pin(async move { resolve(name.as_str(), 0).await.map(Vec::into_iter) })
     }
 }
 

@@ -66,6 +66,15 @@ impl HttpSettings {
         self
     }
 
+    /// Gives each request a new connection and a full TLS handshake, so that it finds what a new client would. It also
+    /// disables HTTP/2, whose errors can quote the server.
+    #[must_use]
+    pub fn for_probes(mut self) -> Self {
+        self.transport.reuses_connections = false;
+        self.transport.enable_http2 = false;
+        self
+    }
+
     /// Returns whether any value comes from a file.
     pub(crate) fn has_files(&self) -> bool {
         let has_auth_files = match &self.auth {

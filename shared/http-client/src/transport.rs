@@ -1,6 +1,7 @@
 //! Connection pools, with their proxy and TLS settings.
 
 mod https;
+mod tcp;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -11,6 +12,8 @@ use hyper_util::client::proxy::matcher::Matcher;
 use reqwest::header::{HeaderName, HeaderValue};
 use reqwest::redirect::Policy;
 use reqwest::{Client, Method, NoProxy, Proxy, RequestBuilder, Response, Url};
+use rustls::ClientConfig;
+use rustls::client::Resumption;
 use tokio::sync::OnceCell;
 use tricord_runtime::blocking;
 
@@ -90,6 +93,8 @@ pub(crate) struct TransportSettings {
     pub(crate) idle_timeout: Duration,
     pub(crate) unix_socket: Option<PathBuf>,
     pub(crate) denies_link_local: bool,
+    /// Whether connections are pooled and TLS sessions are resumed.
+    pub(crate) reuses_connections: bool,
 }
 
 impl TransportSettings {
@@ -118,11 +123,17 @@ impl TransportSettings {
             idle_timeout: DEFAULT_IDLE_TIMEOUT,
             unix_socket: None,
             denies_link_local: false,
+            reuses_connections: true,
         })
     }
 
     fn build_clients(&self, material: &TlsMaterial, use_system_roots: bool) -> Result<Clients, String> {
         let mut tls = self.tls.build_config(material, use_system_roots)?;
+        if !self.reuses_connections {
+            tls.resumption = Resumption::disabled();
+        }
+        let tls_without_alpn = Arc::new(tls.clone());
+
         if self.enable_http2 {
             tls.alpn_protocols.push(b"h2".to_vec());
         }
@@ -142,6 +153,9 @@ impl TransportSettings {
         if !self.enable_http2 {
             builder = builder.http1_only();
         }
+        if !self.reuses_connections {
+            builder = builder.pool_max_idle_per_host(0);
+        }
         if self.denies_link_local {
             builder = builder.dns_resolver(Arc::new(CheckedResolver));
         }
@@ -156,7 +170,7 @@ impl TransportSettings {
                 builder.proxy(proxy.no_proxy(NoProxy::from_string(no_proxy)))
             }
         };
-        Ok(Clients { general: builder.build().map_err(error_message)?, https })
+        Ok(Clients { general: builder.build().map_err(error_message)?, https, tls_without_alpn })
     }
 }
 
@@ -165,6 +179,8 @@ struct Clients {
     general: Client,
     /// Sends the HTTPS requests if reqwest cannot apply the settings.
     https: Option<HttpsClient>,
+    /// For handshakes with servers of any protocol.
+    tls_without_alpn: Arc<ClientConfig>,
 }
 
 /// The connection pools for one version of the certificates.
@@ -215,23 +231,40 @@ impl Transport {
     /// Sends a request with the client that its URL needs.
     pub(crate) async fn send(self: &Arc<Self>, request: RequestBuilder) -> Result<Response, String> {
         let request = request.build().map_err(error_message)?;
-        if self.settings.denies_link_local {
-            link_local::check_url(request.url()).map_err(|error| error.0)?;
-        }
+        self.check_url(request.url())?;
 
         let is_https = request.url().scheme() == "https";
-        let uses_tls = is_https || self.has_tls_proxy;
-        let clients = if uses_tls && self.settings.tls.needs_system_roots() {
-            let transport = Arc::clone(self);
-            let build = move || blocking(move || transport.settings.build_clients(&transport.material, true));
-            self.system_roots_clients.get_or_try_init(build).await?
-        } else {
-            &self.clients
-        };
+        let clients = self.select_clients(is_https || self.has_tls_proxy).await?;
 
         match &clients.https {
             Some(client) if is_https => client.execute(request).await,
             _ => clients.general.execute(request).await.map_err(error_message),
         }
+    }
+
+    /// Opens and closes a connection to the host and port of `url`.
+    pub(crate) async fn connect(self: &Arc<Self>, url: &Url, uses_tls: bool) -> Result<(), String> {
+        self.check_url(url)?;
+        let tls = Arc::clone(&self.select_clients(uses_tls).await?.tls_without_alpn);
+
+        let stream = tcp::connect(&self.settings, url).await?;
+        if uses_tls { tcp::handshake(&self.settings, tls, url, stream).await } else { Ok(()) }
+    }
+
+    fn check_url(&self, url: &Url) -> Result<(), String> {
+        if self.settings.denies_link_local {
+            link_local::check_url(url)?;
+        }
+        Ok(())
+    }
+
+    async fn select_clients(self: &Arc<Self>, uses_tls: bool) -> Result<&Clients, String> {
+        if !uses_tls || !self.settings.tls.needs_system_roots() {
+            return Ok(&self.clients);
+        }
+
+        let transport = Arc::clone(self);
+        let build = move || blocking(move || transport.settings.build_clients(&transport.material, true));
+        self.system_roots_clients.get_or_try_init(build).await
     }
 }

@@ -40,7 +40,11 @@ pub const ALL: &[&Namespace] = &[
     &RECEIVERS,
     &SCRAPE_JOBS,
     &USERS,
+    &PUSHED_GROUPS,
 ];
+
+/// The namespaces that ingesters may change.
+pub const INGESTER_WRITABLE: [&Namespace; 2] = [&SPREAD_STREAMS, &PUSHED_GROUPS];
 
 /// The namespaces that metadata members know from [`SETUP_FORMAT_LEVEL`].
 pub(crate) const SETUP: [&Namespace; 3] = [&RECEIVERS, &SCRAPE_JOBS, &USERS];
@@ -150,7 +154,7 @@ pub const PROFILE_REQUESTS: Namespace = Namespace {
     backup_prefixes: Some(&[]),
 };
 
-/// The shard counts of high-volume log streams, in the collection of the default tenant.
+/// The shard counts of high-volume log streams and the retry key of log rules, in the collection of the default tenant.
 pub const SPREAD_STREAMS: Namespace = Namespace {
     prefix: "spread-streams/",
     is_cluster_wide: true,
@@ -191,6 +195,17 @@ pub const USERS: Namespace = Namespace {
     max_tenant_bytes: 1 << 20,
     max_total_bytes: 1 << 20,
     quota_advice: "delete some users first",
+    backup_prefixes: None,
+};
+
+/// The groups of the Pushgateway API, and the heartbeats of jobs.
+pub const PUSHED_GROUPS: Namespace = Namespace {
+    prefix: "pushed-groups/",
+    is_cluster_wide: false,
+    description: "pushed groups and heartbeats",
+    max_tenant_bytes: 4 << 20,
+    max_total_bytes: 32 << 20,
+    quota_advice: "delete those of retired jobs first",
     backup_prefixes: None,
 };
 

@@ -202,17 +202,18 @@ fn merge_reports(
     for node in &mut map.nodes {
         node.alive = reports.contains_key(&node.id.0);
     }
+
+    // A node adds the responses to its proposals to its map, so an older map can have a newer configuration.
+    for config in reports.values().flat_map(|report| &report.map.shards) {
+        map.merge_config(config);
+    }
+
     let mut stored_epochs = BTreeMap::<ShardId, Epoch>::new();
     let replicas = || reports.values().flat_map(|report| &report.status.replicas);
     for replica in replicas() {
-        let shard = ShardId(replica.shard);
-        let highest = stored_epochs.entry(shard).or_default();
+        let highest = stored_epochs.entry(ShardId(replica.shard)).or_default();
         *highest = (*highest).max(Epoch(replica.epoch));
-        if let Some(config) = map.shards.get_mut(shard.0 as usize)
-            && config.epoch.0 < replica.view_epoch
-        {
-            *config = config_from_replica(replica);
-        }
+        map.merge_config(&config_from_replica(replica));
     }
     let is_unknown =
         |config: &&ShardConfig| stored_epochs.get(&config.shard).is_some_and(|epoch| *epoch > config.epoch);
@@ -287,6 +288,18 @@ mod tests {
         assert_eq!(merged.map.shards[0].in_sync, [NodeId(1), NodeId(2)]);
         assert_eq!(merged.map.nodes.iter().map(|node| node.alive).collect::<Vec<_>>(), [true, true, false]);
         assert!(merged.unknown_shards.is_empty() && merged.map_age == Duration::from_secs(1));
+    }
+
+    #[test]
+    fn uses_newest_config_from_older_map_of_restarted_node() {
+        // A restarted node has only its map file, and reports no views.
+        let mut reports =
+            BTreeMap::from([node_report(1, 7, 2, 0, &[2, 3]), node_report(2, 9, 1, 0, &[1, 2, 3])]);
+        reports.get_mut(&1).unwrap().map.shards[0].epoch = Epoch(2);
+
+        let merged = merge_reports(&reports, BTreeMap::new()).unwrap();
+        assert!(merged.unknown_shards.is_empty());
+        assert_eq!((merged.map.version, merged.map.shards[0].primary), (9, Some(NodeId(2))));
     }
 
     #[test]

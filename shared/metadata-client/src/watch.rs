@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
-use tricord_routing::ShardMap;
+use tricord_routing::{ShardMap, short_cluster_id};
 use tricord_runtime::{Backoff, sleep_aligned};
 use tricord_wire::proto::metadata as pb;
 use tricord_wire::{Error, ErrorKind, Metadata};
@@ -133,7 +133,11 @@ impl ShardMapWatcher {
         let current = self.map.borrow().clone();
         let expected_id = if registered_id.is_empty() { &current.cluster_id } else { &*registered_id };
         if !expected_id.is_empty() && map.cluster_id != *expected_id {
-            let message = format!("the member belongs to cluster {}, expected {expected_id}", map.cluster_id);
+            let message = format!(
+                "the member belongs to cluster {}, expected {}",
+                short_cluster_id(&map.cluster_id),
+                short_cluster_id(expected_id)
+            );
             return Err(Error::new(ErrorKind::Invalid, message));
         }
         if map.version < current.version {

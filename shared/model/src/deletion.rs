@@ -161,6 +161,20 @@ impl DeletionSpec {
     }
 }
 
+const SNAPSHOT_PREFIX: &str = "snapshot:";
+const INCIDENT_PREFIX: &str = "incident:";
+
+/// The data that a client has deleted.
+#[derive(Clone, Debug)]
+pub enum DeletionTarget {
+    /// Samples, log records, profiles or traces.
+    Records(DeletionSpec),
+    /// The snapshot with this ID. Unlike its name, the ID never changes and is never reused.
+    Snapshot(String),
+    /// The incident with this ID.
+    Incident(String),
+}
+
 /// A delete or erasure that a client has requested, as backups store it. The order is chronological.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct RecordedDeletion {
@@ -168,26 +182,40 @@ pub struct RecordedDeletion {
     pub time_ms: i64,
     /// The name of the tenant.
     pub tenant: String,
-    /// The encoded [`DeletionSpec`] in hex.
+    /// The [`DeletionTarget`]: an encoded [`DeletionSpec`] in hex, `snapshot:ID` or `incident:ID`.
     pub spec: String,
 }
 
 impl RecordedDeletion {
     /// Creates the record of a request.
     #[must_use]
-    pub fn new(time_ms: i64, tenant: &Tenant, deletion: &DeletionSpec) -> Self {
-        let mut bytes = Vec::new();
-        deletion.encode(&mut Writer::new(&mut bytes));
-        Self { time_ms, tenant: tenant.as_str().to_owned(), spec: hex::encode(bytes) }
+    pub fn new(time_ms: i64, tenant: &Tenant, target: &DeletionTarget) -> Self {
+        let spec = match target {
+            DeletionTarget::Records(deletion) => {
+                let mut bytes = Vec::new();
+                deletion.encode(&mut Writer::new(&mut bytes));
+                hex::encode(bytes)
+            }
+            DeletionTarget::Snapshot(id) => format!("{SNAPSHOT_PREFIX}{id}"),
+            DeletionTarget::Incident(id) => format!("{INCIDENT_PREFIX}{id}"),
+        };
+        Self { time_ms, tenant: tenant.as_str().to_owned(), spec }
     }
 
-    /// Returns the request's selectors and time range.
+    /// Returns the data that the request has deleted.
     ///
     /// # Errors
     /// Same as [`DeletionSpec::decode`].
-    pub fn decode_spec(&self) -> Result<DeletionSpec, CodecError> {
+    pub fn decode_target(&self) -> Result<DeletionTarget, CodecError> {
+        if let Some(id) = self.spec.strip_prefix(SNAPSHOT_PREFIX) {
+            return Ok(DeletionTarget::Snapshot(id.to_owned()));
+        }
+        if let Some(id) = self.spec.strip_prefix(INCIDENT_PREFIX) {
+            return Ok(DeletionTarget::Incident(id.to_owned()));
+        }
+
         let bytes = hex::decode(&self.spec).map_err(|_| CodecError::Invalid("deletion is not in hex"))?;
-        DeletionSpec::decode(&mut Reader::new(&bytes))
+        DeletionSpec::decode(&mut Reader::new(&bytes)).map(DeletionTarget::Records)
     }
 }
 

@@ -59,7 +59,7 @@ pub use batch::{
     PlainSamples, SamplesView, SeriesBatch, SeriesData, SeriesView, decode_spans_batch, write_spans_batch,
 };
 pub use credentials::{Permission, SignInRequirement, TokenCredential, TokenCredentials};
-pub use deletion::{DeletionSpec, RecordedDeletion};
+pub use deletion::{DeletionSpec, DeletionTarget, RecordedDeletion};
 pub use error::ConfigError;
 pub use histogram::{BucketSpan, CUSTOM_BUCKETS_SCHEMA, CounterResetHint, FloatHistogram, HistogramError};
 pub use ids::{Epoch, NodeId, Seq, ShardId, Tenant, TenantError};
@@ -71,13 +71,13 @@ pub use member_kind::{LOCAL_ONLY_WARNING, MemberKind};
 pub use query_length::QueryLengthLimit;
 pub use regexp::expand::expand_template;
 pub use regexp::{
-    AnchoredPattern, MatcherError, compile_anchored, compile_search, escape_regexp, search_checkpoint,
-    should_search, with_regex_budget,
+    AnchoredPattern, MatcherError, compile_anchored, compile_search, escape_regexp, parse_search,
+    search_checkpoint, should_search, with_regex_budget,
 };
 pub use resource::{
-    RECORDED_METRICS, RULE_RESULTS, RULE_RESULTS_PATTERN, SERVICE_GRAPH_PREFIX, SPAN_METRICS_PREFIX, Signal,
-    TARGET_INFO, VERSION_LABEL, agreed_value, identity_names, is_compatible, is_identity_name,
-    select_image_tag, series_identity,
+    ALERT_METRICS, RECORDED_METRICS, ROOT_SAMPLED_METRIC, RULE_MARKER, RULE_MARKER_LABEL, RULE_RESULTS,
+    RULE_RESULTS_PATTERN, SERVICE_GRAPH_PREFIX, SPAN_METRICS_PREFIX, Signal, TARGET_INFO, VERSION_LABEL,
+    agreed_value, identity_names, is_compatible, is_identity_name, select_image_tag, series_identity,
 };
 pub use resource_identity::ResourceIdentity;
 pub use retention::{
@@ -93,12 +93,17 @@ pub use sample_codec::{
 pub use slow_path::SlowPath;
 pub use span::{SpanRecord, TraceId};
 pub use span_codec::{SpanContexts, decode_shared_spans, decode_spans, encode_spans};
-pub use span_link_receipt::{ReceiptReader, ReceiptWriter, SpanLinkReceipt};
+pub use span_link_receipt::{
+    ReceiptReader, ReceiptWriter, SPAN_METRICS_ATTRIBUTE, SpanLinkReceipt, is_span_metrics_opt_out,
+};
 pub use span_view::{
     SpanContextView, SpanView, SpansView, add_note, encode_spans_with_note, read_span_contexts, span_note,
 };
 pub use span_weight::{HeadSampling, span_weight};
-pub use tag_mapping::{TAG_PREFIX, TagInterval, TagMapping, selected_tag_info_metric, tag_info_metric};
+pub use tag_mapping::{
+    TAG_PREFIX, TagInterval, TagMapping, WORKLOAD_LABELS, selected_tag_info_metric, tag_info_metric,
+    workload_key,
+};
 pub use threshold::SamplingThreshold;
 pub use units::{
     ByteSize, DurationError, HumanDuration, SizeError, deserialize_scalar, format_timestamp,

@@ -1,10 +1,15 @@
 //! Label matchers, as in `{job="api", code=~"5.."}`.
 
+use std::collections::BTreeSet;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::regexp::{AnchoredPattern, MatcherError};
+use crate::labels::Labels;
+use crate::regexp::{AnchoredPattern, MatcherError, escape_regexp};
+
+/// Maximum number of values in a matcher that preselects series. A longer list is too expensive to compile.
+const MAX_PRESELECTED_VALUES: usize = 500;
 
 /// The comparison operator of a matcher.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
@@ -74,6 +79,18 @@ impl Matcher {
     #[must_use]
     pub fn equal(name: &str, value: &str) -> Self {
         Self { name: name.to_owned(), op: MatchOp::Equal, value: value.to_owned(), regex: None }
+    }
+
+    /// Creates a matcher for the values that the label `name` has in `series`. Returns `None` if there are too many.
+    #[must_use]
+    pub fn covering(name: &str, series: &[&Labels]) -> Option<Self> {
+        let values: BTreeSet<&str> =
+            series.iter().map(|labels| labels.get(name).unwrap_or_default()).collect();
+        if values.len() > MAX_PRESELECTED_VALUES {
+            return None;
+        }
+        let pattern = values.into_iter().map(escape_regexp).collect::<Vec<_>>().join("|");
+        Self::new(name, MatchOp::Regex, &pattern).ok()
     }
 
     /// Returns whether a label value satisfies the matcher. Pass an empty string for a missing label.

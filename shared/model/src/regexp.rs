@@ -72,6 +72,15 @@ pub fn compile_search(pattern: &str) -> Result<Regex, MatcherError> {
     compile(&format!("(?-s){}", translate::translate(pattern)?))
 }
 
+/// Returns the syntax tree of the pattern that [`compile_search`] compiles.
+///
+/// # Errors
+/// [`MatcherError`] when the pattern does not parse.
+pub fn parse_search(pattern: &str) -> Result<regex_syntax::hir::Hir, MatcherError> {
+    syntax::parse_with(&translate::translate(pattern)?, &syntax::Config::new().utf8(false))
+        .map_err(|error| MatcherError { message: error.to_string() })
+}
+
 /// Escapes all metacharacters, so that the result matches `text` literally.
 #[must_use]
 pub fn escape_regexp(text: &str) -> String {

@@ -13,9 +13,19 @@ use crate::METRIC_NAME;
 pub const TARGET_INFO: &str = "target_info";
 /// The name prefix of all span metrics, which the catalog records instead of their names.
 pub const SPAN_METRICS_PREFIX: &str = "traces_spanmetrics";
+/// The span metric that counts the traces whose sampling rate only the root span records.
+pub const ROOT_SAMPLED_METRIC: &str = "traces_spanmetrics_root_sampled_total";
 /// The name prefix of the service graph metrics, which describe two services and so have no identity.
 pub const SERVICE_GRAPH_PREFIX: &str = "traces_service_graph_";
-/// The name that the catalog records for the results of rules, instead of the names that [`RULE_RESULTS_PATTERN`] matches.
+/// The metric with which the ruler marks its results. It has a sample at each time at which rules have written the metric in
+/// its label [`RULE_MARKER_LABEL`].
+pub const RULE_MARKER: &str = "tricord_rule_results";
+/// The only label of [`RULE_MARKER`].
+pub const RULE_MARKER_LABEL: &str = "metric";
+/// The series of alerts, which need no marker.
+pub const ALERT_METRICS: [&str; 2] = ["ALERTS", "ALERTS_FOR_STATE"];
+/// The name that the catalog records instead of the names that [`RULE_RESULTS_PATTERN`] matches. Most of them are the results
+/// of rules, but only [`RULE_MARKER`] proves that.
 pub const RULE_RESULTS: &str = ":";
 /// Matches the series of alerts, and names with a colon, which Prometheus reserves for recording rules.
 pub const RULE_RESULTS_PATTERN: &str = ".*:.*|ALERTS|ALERTS_FOR_STATE";

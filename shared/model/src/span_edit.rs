@@ -5,6 +5,7 @@ use crate::codec::Writer;
 use crate::protobuf::{ProtoFields, put};
 
 const TRACE_ID: u32 = 1;
+const SPAN_ID: u32 = 2;
 const TRACE_STATE: u32 = 3;
 const PARENT_ID: u32 = 4;
 const ATTRIBUTES: u32 = 9;
@@ -14,6 +15,8 @@ const ATTRIBUTES: u32 = 9;
 pub struct SpanEdit {
     /// The new trace ID.
     pub trace_id: Option<TraceId>,
+    /// The new span ID.
+    pub span_id: Option<[u8; 8]>,
     /// The new trace state.
     pub trace_state: Option<String>,
     /// The new parent ID. An ID of only zeros removes the parent.
@@ -42,7 +45,8 @@ impl SpanEdit {
     pub fn max_len(&self, span: &[u8]) -> usize {
         // Each field has a tag byte and a length.
         let state_len = self.trace_state.as_ref().map_or(0, |state| 1 + Writer::bytes_len(state.len()));
-        span.len() + (2 + 16) + state_len + (2 + 8) + self.attributes.len()
+        let id_len = self.span_id.map_or(0, |id| 2 + id.len());
+        span.len() + (2 + 16) + id_len + state_len + (2 + 8) + self.attributes.len()
     }
 
     /// Returns a changed copy of a validated span. Fields that were in field number order stay in that order,
@@ -50,7 +54,7 @@ impl SpanEdit {
     #[must_use]
     pub fn apply(&self, span: &[u8]) -> Vec<u8> {
         let mut out = Vec::with_capacity(self.max_len(span));
-        let mut pending = [TRACE_ID, TRACE_STATE, PARENT_ID, ATTRIBUTES].into_iter().peekable();
+        let mut pending = [TRACE_ID, SPAN_ID, TRACE_STATE, PARENT_ID, ATTRIBUTES].into_iter().peekable();
         let (mut fields, mut start) = (ProtoFields(span), 0);
         while let Some((number, _)) = fields.next() {
             while let Some(earlier) = pending.next_if(|edited| *edited < number) {
@@ -59,6 +63,7 @@ impl SpanEdit {
             let end = span.len() - fields.0.len();
             match (number, self.trace_id, &self.trace_state, self.parent_id) {
                 (TRACE_ID, Some(_), ..) | (TRACE_STATE, _, Some(_), _) | (PARENT_ID, .., Some(_)) => {}
+                (SPAN_ID, ..) if self.span_id.is_some() => {}
                 _ => out.extend_from_slice(&span[start..end]),
             }
             start = end;
@@ -70,6 +75,7 @@ impl SpanEdit {
     fn write_field(&self, number: u32, out: &mut Vec<u8>) {
         match (number, self.trace_id, &self.trace_state, self.parent_id) {
             (TRACE_ID, Some(id), ..) => put::bytes(number, &id.0, out),
+            (SPAN_ID, ..) => self.span_id.iter().for_each(|id| put::bytes(number, id, out)),
             (TRACE_STATE, _, Some(state), _) => put::bytes(number, state.as_bytes(), out),
             (PARENT_ID, .., Some(id)) if id != [0; 8] => put::bytes(number, &id, out),
             (ATTRIBUTES, ..) => out.extend_from_slice(&self.attributes),
@@ -103,5 +109,8 @@ mod tests {
 
         edit.parent_id = Some([0; 8]);
         assert_eq!(edit.apply(&encode(&[(4, &[3; 8])])), encode(&[(1, &[7; 16]), (9, b"new")]));
+
+        edit.span_id = Some([5; 8]);
+        assert_eq!(edit.apply(&encode(&[(2, &[2; 8])])), encode(&[(1, &[7; 16]), (2, &[5; 8]), (9, b"new")]));
     }
 }

@@ -20,10 +20,19 @@ const MAX_LINKS: usize = 1000;
 /// Longer service names, namespaces and environments are omitted, because they are copied for every link.
 const MAX_SERVICE_BYTES: usize = 2048;
 
+/// The resource attribute with which a sender turns span metrics off. See [`is_span_metrics_opt_out`].
+pub const SPAN_METRICS_ATTRIBUTE: &str = "tricord.span_metrics";
+
 /// The flags of an encoded receipt.
 const FLAG_FAILED: u8 = 1;
 const FLAG_SERVICE: u8 = 2;
 const FLAG_SCOPE: u8 = 4;
+
+/// Returns whether this value of [`SPAN_METRICS_ATTRIBUTE`] excludes a resource from span metrics.
+#[must_use]
+pub fn is_span_metrics_opt_out(value: Option<&str>) -> bool {
+    value == Some("false")
+}
 
 /// Records that a consumer span received a message from a producer span in another trace.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,8 +62,8 @@ pub struct SpanLinkReceipt<'a> {
 }
 
 impl<'a> SpanLinkReceipt<'a> {
-    /// Returns a receipt for each link of a consumer span. Links within the span's own trace are skipped,
-    /// because its shard already has both spans.
+    /// Returns a receipt for each link of a consumer span that has span metrics. Links within the span's own
+    /// trace are skipped, because its shard already has both spans.
     #[must_use]
     pub fn from_span(span: &'a SpanRecord) -> Vec<Self> {
         const LINKS_FIELD: u32 = 13;
@@ -85,6 +94,10 @@ impl<'a> SpanLinkReceipt<'a> {
         producers.dedup();
         let attribute =
             |key: &str| attribute_text(&span.resource, 1, key).filter(|text| text.len() <= MAX_SERVICE_BYTES);
+        if is_span_metrics_opt_out(attribute(SPAN_METRICS_ATTRIBUTE).as_deref()) {
+            return Vec::new();
+        }
+
         let service = attribute("service.name").unwrap_or_default();
         let namespace = attribute("service.namespace").unwrap_or_default();
         let environment = attribute("deployment.environment.name")

@@ -1,5 +1,7 @@
 //! Span weights (adjusted counts) derived from the head sampling information in a span's W3C trace state.
 
+use xxhash_rust::xxh3::xxh3_64;
+
 use crate::{SamplingThreshold, TraceId};
 
 /// Number of hex digits in a 56-bit threshold or randomness value.
@@ -22,9 +24,8 @@ impl HeadSampling {
     /// Parses a trace state. Missing or invalid fields are ignored.
     #[must_use]
     pub fn from_trace_state(trace_state: &str) -> Self {
-        let mut members = trace_state.split(',');
-        let fields = members.find_map(|member| member.trim().strip_prefix("ot=")).unwrap_or("");
-        let field = |name: &str| fields.split(';').find_map(|field| field.strip_prefix(name));
+        let fields = own_fields(trace_state);
+        let field = |name: &str| fields.clone().find_map(|field| field.strip_prefix(name));
         let threshold = field("th:").filter(|digits| digits.len() <= HEX_DIGITS).and_then(|digits| {
             // Trailing zeros are omitted in the trace state.
             SamplingThreshold::from_value(parse_hex(digits)? << (4 * (HEX_DIGITS - digits.len())))
@@ -35,6 +36,31 @@ impl HeadSampling {
                 .unwrap_or_default(),
             randomness: field("rv:").filter(|digits| digits.len() == HEX_DIGITS).and_then(parse_hex),
         }
+    }
+
+    /// Returns `trace_state` with the threshold of a sampler that kept the trace with `probability`. Returns `None` if
+    /// the state already has a threshold, or if the probability does not give a valid weight above 1.
+    #[must_use]
+    pub fn record_probability(trace_state: &str, trace: &TraceId, probability: f64) -> Option<String> {
+        let is_valid = probability < 1.0 && probability * MAX_SPAN_WEIGHT as f64 >= 1.0;
+        if !is_valid || Self::has_threshold(trace_state) {
+            return None;
+        }
+
+        // Such a sampler selects IDs in its own way, but weights need randomness that is uniform above the threshold.
+        let threshold = SamplingThreshold::from_probability(probability).value();
+        let randomness = threshold + xxh3_64(&trace.0) % (SamplingThreshold::NONE.value() - threshold);
+
+        let own = format!("ot=th:{threshold:014x};rv:{randomness:014x}");
+        let others = trace_state.split(',').map(str::trim);
+        let others = others.filter(|member| !member.is_empty() && !member.starts_with("ot="));
+        Some(others.fold(own, |state, member| format!("{state},{member}")))
+    }
+
+    /// Returns whether a trace state has a threshold, which may be one that keeps all traces.
+    #[must_use]
+    pub fn has_threshold(trace_state: &str) -> bool {
+        own_fields(trace_state).any(|field| field.starts_with("th:"))
     }
 
     /// Returns whether the sampler kept every trace, so that each span has a weight of 1.
@@ -55,6 +81,12 @@ impl HeadSampling {
     pub fn weight(self, trace: &TraceId) -> u64 {
         if self.keeps_all() { 1 } else { self.threshold.weight(self.randomness(trace)) }
     }
+}
+
+/// Returns the fields of the `ot` entry.
+fn own_fields(trace_state: &str) -> std::str::Split<'_, char> {
+    let entry = trace_state.split(',').find_map(|member| member.trim().strip_prefix("ot="));
+    entry.unwrap_or("").split(';')
 }
 
 fn parse_hex(digits: &str) -> Option<u64> {
@@ -103,6 +135,23 @@ mod tests {
             ("not=th:8", 1),
         ] {
             assert_eq!(span_weight(&last, state), weight, "{state}");
+        }
+    }
+
+    #[test]
+    fn recorded_probabilities_give_unbiased_weights() {
+        for probability in [0.75, 0.3, 0.25, 0.001] {
+            let weight = |number: u64| {
+                let state = HeadSampling::record_probability("a=b", &trace(number), probability).unwrap();
+                assert!(state.ends_with(",a=b"), "{state}");
+                span_weight(&trace(number), &state)
+            };
+            let total: u64 = (0..10_000).map(weight).sum();
+            assert!((total as f64 * probability / 10_000.0 - 1.0).abs() < 0.02, "{total} at {probability}");
+        }
+
+        for (state, probability) in [("ot=th:0", 0.5), ("", 1.0), ("", 0.0), ("", 1e-9), ("", f64::NAN)] {
+            assert_eq!(HeadSampling::record_probability(state, &trace(1), probability), None);
         }
     }
 

@@ -11,14 +11,23 @@ use serde::{Deserialize, Serialize};
 
 use crate::labels::Labels;
 use crate::matcher::{MatchOp, Matcher};
-use crate::regexp::escape_regexp;
 
 /// The prefix that turns the name of a table's column into a label name.
 pub const TAG_PREFIX: &str = "tag_";
 /// The suffix of a table's info metric, `tag_NAME_info`.
 const INFO_SUFFIX: &str = "_info";
-/// Maximum number of values in a matcher that preselects series. A longer list is too expensive to compile.
-const MAX_PRESELECTED_VALUES: usize = 500;
+
+/// Labels with which kube-state-metrics names a workload. A workload usually has the name of its service.
+pub const WORKLOAD_LABELS: [&str; 3] = ["deployment", "statefulset", "daemonset"];
+/// The label with the name of the workload in a [`workload_key`].
+const WORKLOAD_KEY_LABEL: &str = "__workload__";
+
+/// Returns the key in [`TagMapping::timelines`] for the series of `job` about a workload. With an empty
+/// `namespace`, the key applies to all namespaces that have no key of their own.
+#[must_use]
+pub fn workload_key(job: &str, namespace: &str, name: &str) -> Labels {
+    Labels::from_pairs([(WORKLOAD_KEY_LABEL, name), ("job", job), ("namespace", namespace)])
+}
 
 /// Returns the name of the info metric of the table `table`.
 #[must_use]
@@ -52,8 +61,8 @@ pub struct TagMapping {
     pub names: Vec<String>,
     /// The stored labels that determine the tags.
     pub key_labels: Vec<String>,
-    /// The intervals of each combination of key labels, in time order and without gaps. Combinations that
-    /// never have a tag are omitted.
+    /// The intervals of each combination of key labels and of each [`workload_key`], in time order and without
+    /// gaps. Keys that never have a tag are omitted.
     pub timelines: BTreeMap<Labels, Vec<TagInterval>>,
 }
 
@@ -67,6 +76,14 @@ impl TagMapping {
     /// Returns the intervals of a label set, or none if it never has a tag.
     #[must_use]
     pub fn timeline(&self, labels: &Labels) -> &[TagInterval] {
+        if let Some(name) = WORKLOAD_LABELS.iter().find_map(|label| labels.get(label)) {
+            let [job, namespace] = ["job", "namespace"].map(|label| labels.get(label).unwrap_or_default());
+            let find = |namespace: &str| self.timelines.get(&workload_key(job, namespace, name));
+            if let Some(timeline) = find(namespace).or_else(|| find("")) {
+                return timeline;
+            }
+        }
+
         let key = labels.filtered(|name| self.key_labels.iter().any(|label| label == name));
         self.timelines.get(&key).map_or(&[], Vec::as_slice)
     }
@@ -122,19 +139,25 @@ impl TagMapping {
         let is_match =
             |interval: &TagInterval| interval.values.get(index).is_some_and(|value| required.matches(value));
         let matching = self.timelines.iter().filter(|(_, timeline)| timeline.iter().any(is_match));
-        let keys: Vec<&Labels> = matching.map(|(key, _)| key).collect();
-        if keys.is_empty() {
-            return vec![stored];
-        }
+        let (workloads, keys): (Vec<&Labels>, Vec<&Labels>) =
+            matching.map(|(key, _)| key).partition(|key| key.get(WORKLOAD_KEY_LABEL).is_some());
+
+        let mut selectors = vec![stored];
         tagged.push(Matcher::equal(&required.name, ""));
-        for name in &self.key_labels {
-            let values: BTreeSet<&str> = keys.iter().map(|key| key.get(name).unwrap_or_default()).collect();
-            if values.len() <= MAX_PRESELECTED_VALUES {
-                let pattern = values.into_iter().map(escape_regexp).collect::<Vec<_>>().join("|");
-                tagged.extend(Matcher::new(name, MatchOp::Regex, &pattern).ok());
-            }
+
+        // The key labels do not determine the tags of a job that reports on workloads.
+        let jobs: BTreeSet<&str> = workloads.iter().map(|key| key.get("job").unwrap_or_default()).collect();
+        for job in jobs {
+            selectors.push([tagged.as_slice(), &[Matcher::equal("job", job)]].concat());
+            tagged.extend(Matcher::new("job", MatchOp::NotEqual, job).ok());
         }
-        vec![stored, tagged]
+        if keys.is_empty() {
+            return selectors;
+        }
+
+        tagged.extend(self.key_labels.iter().filter_map(|name| Matcher::covering(name, &keys)));
+        selectors.push(tagged);
+        selectors
     }
 
     /// Returns the times at which any tag changes, in milliseconds.

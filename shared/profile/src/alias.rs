@@ -15,11 +15,11 @@ use crate::query::ProfileSelector;
 const NEVER_RENAMED: [&str; 4] = ["contentions", "delay", "goroutine", "live"];
 
 impl ProfileSelector {
-    /// Prepares the selector for the data nodes. Sets [`ProfileSelector::tracks_levels`], and extends the
+    /// Prepares the selector for the data nodes. Sets [`ProfileSelector::lists_snapshots`], and extends the
     /// type, and equality matchers on it, to the IDs under which such profiles are stored.
     #[must_use]
     pub fn resolve_types(mut self) -> Self {
-        self.tracks_levels = self.is_level();
+        self.lists_snapshots = self.is_level();
 
         if let Some(profile_type) = self.profile_type.take_if(|id| stored_types(id).len() > 1) {
             if self.matchers.is_empty() {

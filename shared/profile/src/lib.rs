@@ -21,17 +21,20 @@ mod profile;
 mod profile_type;
 mod query;
 mod result;
+mod snapshot;
 mod symbols;
 mod totals;
 
 pub use call_tree::{CallTree, CallTreeBuilder, FunctionTotals};
 pub use chunk::{ChunkBuilder, MAX_CHUNK_BYTES, ProfileChunk};
 pub use interner::{FrameDetail, SymbolInterner, SymbolRemap};
+pub use level::LevelAverage;
 pub use merged::{MergedProfile, ProfileMerger};
 pub use profile::{Profile, ProfileHeader, ProfileId, ProfileRow, SpanRef};
 pub use profile_type::{PROFILE_TYPE_LABEL, ProfileType, SERVICE_LABEL, UNKNOWN_SERVICE};
 pub use query::{ProfileOperation, ProfileQuery, ProfileSelector};
 pub use result::ProfileResult;
+pub use snapshot::SAMPLE_LABELS_LABEL;
 pub use symbols::{
     Frame, FrameId, MAX_STACK_DEPTH, MAX_SYMBOL_BYTES, ROOT_STACK, StackId, Symbols, unsymbolized_name,
 };

@@ -1,4 +1,4 @@
-//! Merges profiles into one call tree, and keeps the state needed to average levels.
+//! Merges profiles into one call tree.
 
 use std::collections::BTreeMap;
 
@@ -6,12 +6,13 @@ use tricord_model::codec::{CodecError, Reader, Writer};
 
 use crate::call_tree::{CallTree, CallTreeBuilder};
 use crate::interner::FrameDetail;
-use crate::level::{AverageFactor, SeriesUploads};
+use crate::level::{LevelAverage, divide_rounded, weight_key};
 use crate::profile::Profile;
+use crate::query::ProfileSelector;
 use crate::symbols::Symbols;
 
 /// Estimated memory usage of the state of one series.
-const SERIES_BYTES: usize = 96;
+const SERIES_BYTES: usize = 48;
 
 /// The sum of a set of profiles.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -20,15 +21,15 @@ pub struct MergedProfile {
     pub tree: CallTree,
     /// The earliest start and the latest end in nanoseconds, or `None` if there are no profiles.
     pub range_ns: Option<(i64, i64)>,
-    /// The merged profiles by series fingerprint.
-    series: BTreeMap<u128, SeriesUploads>,
+    /// The number of merged profiles by series fingerprint.
+    series: BTreeMap<u128, u64>,
 }
 
 impl MergedProfile {
     /// Returns the number of merged profiles.
     #[must_use]
     pub fn profile_count(&self) -> u64 {
-        self.series.values().map(|uploads| uploads.profiles).fold(0, u64::saturating_add)
+        self.series.values().copied().fold(0, u64::saturating_add)
     }
 
     /// Returns the number of series that have a merged profile.
@@ -37,12 +38,17 @@ impl MergedProfile {
         self.series.len()
     }
 
-    /// Converts a sum of levels to their average over time. Series that exist together are added, and series
-    /// that follow each other are averaged. Call this once, after all shards are merged.
-    pub fn average_levels(&mut self) {
-        let series: Vec<SeriesUploads> = self.series.values().copied().collect();
-        let factor = AverageFactor::new(&series);
-        self.tree = self.tree.map_values(|value| factor.apply(value));
+    /// Converts a sum of levels to their average over time. Call this once, after all shards are merged.
+    /// Without `average`, all series are assumed to exist together.
+    pub fn average_levels(&mut self, selector: &ProfileSelector, average: Option<&LevelAverage>) {
+        let (numerator, denominator) = match average {
+            Some(average) if selector.has_span_filter() => (average.value, average.weighted_sum),
+            // Unlike the weighted sum, the tree includes the uploads that arrived between the two queries.
+            Some(average) => (average.value, self.tree.total()),
+            None => (1, self.series.values().copied().max().unwrap_or(1)),
+        };
+        let scale = |value: u64| divide_rounded(u128::from(value) * u128::from(numerator), denominator);
+        self.tree = self.tree.map_values(scale);
     }
 
     /// Returns the estimated memory usage in bytes.
@@ -52,20 +58,15 @@ impl MergedProfile {
     }
 
     pub(crate) fn mix_fingerprints(&mut self, hash: u128) {
-        self.series =
-            self.series.iter().map(|(fingerprint, uploads)| (fingerprint ^ hash, *uploads)).collect();
+        self.series = self.series.iter().map(|(fingerprint, count)| (fingerprint ^ hash, *count)).collect();
     }
 
-    pub(crate) fn has_history(&self) -> bool {
-        self.series.values().any(SeriesUploads::has_history)
-    }
-
-    pub(crate) fn encode(&self, with_history: bool, out: &mut Writer<'_>) {
+    pub(crate) fn encode(&self, out: &mut Writer<'_>) {
         self.tree.encode(out);
         out.u64(self.series.len() as u64);
-        for (fingerprint, uploads) in &self.series {
+        for (fingerprint, count) in &self.series {
             out.u128(*fingerprint);
-            uploads.encode(with_history, out);
+            out.u64(*count);
         }
         out.u8(u8::from(self.range_ns.is_some()));
         if let Some((start_ns, end_ns)) = self.range_ns {
@@ -74,12 +75,12 @@ impl MergedProfile {
         }
     }
 
-    pub(crate) fn decode(with_history: bool, input: &mut Reader<'_>) -> Result<Self, CodecError> {
+    pub(crate) fn decode(input: &mut Reader<'_>) -> Result<Self, CodecError> {
         let tree = CallTree::decode(input)?;
 
         let mut series = BTreeMap::new();
         for _ in 0..input.count(17)? {
-            series.insert(input.u128()?, SeriesUploads::decode(with_history, input)?);
+            series.insert(input.u128()?, input.u64()?);
         }
 
         let range_ns = if input.u8()? == 0 { None } else { Some((input.i64()?, input.i64()?)) };
@@ -94,8 +95,8 @@ pub struct ProfileMerger {
     /// The sums by stack ID of the current symbol table.
     sums: Vec<u64>,
     range_ns: Option<(i64, i64)>,
-    series: BTreeMap<u128, SeriesUploads>,
-    tracks_levels: bool,
+    series: BTreeMap<u128, u64>,
+    weights: BTreeMap<u64, u32>,
 }
 
 impl ProfileMerger {
@@ -107,29 +108,33 @@ impl ProfileMerger {
             sums: Vec::new(),
             range_ns: None,
             series: BTreeMap::new(),
-            tracks_levels: false,
+            weights: BTreeMap::new(),
         }
     }
 
-    /// Sets whether the result [tracks levels](crate::ProfileSelector::tracks_levels). By default it does not.
+    /// Sets the [weights of the series](ProfileSelector::level_weights). By default, each has the weight 1.
     #[must_use]
-    pub fn with_level_tracking(self, tracks_levels: bool) -> Self {
-        Self { tracks_levels, ..self }
+    pub fn with_weights(self, weights: BTreeMap<u64, u32>) -> Self {
+        Self { weights, ..self }
     }
 
     /// Adds a profile whose rows refer to `symbols`. Call [`ProfileMerger::end_symbols`] after the last
     /// profile of each table.
     pub fn add_profile(&mut self, symbols: &Symbols, profile: &Profile) {
+        let labels = &profile.header.labels;
+        let weight = match self.weights.is_empty() {
+            true => 1,
+            false => self.weights.get(&weight_key(labels)).copied().map_or(0, u64::from),
+        };
+
         self.sums.resize(symbols.stack_count(), 0);
         for row in &profile.rows {
             let sum = &mut self.sums[row.stack as usize];
-            *sum = sum.saturating_add(row.value);
+            *sum = sum.saturating_add(row.value.saturating_mul(weight));
         }
         let start_ns = profile.header.time_ms.saturating_mul(1_000_000);
         self.add_range((start_ns, start_ns.saturating_add_unsigned(profile.header.duration_ns)));
-
-        let uploads = SeriesUploads::from_header(&profile.header, self.tracks_levels);
-        self.series.entry(profile.header.labels.fingerprint()).or_default().add(uploads);
+        self.count_profiles(labels.fingerprint(), 1);
     }
 
     /// Moves the sums of the profiles that refer to `symbols` into the tree.
@@ -146,9 +151,14 @@ impl ProfileMerger {
         if let Some(range_ns) = merged.range_ns {
             self.add_range(range_ns);
         }
-        for (fingerprint, uploads) in &merged.series {
-            self.series.entry(*fingerprint).or_default().add(*uploads);
+        for (fingerprint, count) in &merged.series {
+            self.count_profiles(*fingerprint, *count);
         }
+    }
+
+    fn count_profiles(&mut self, fingerprint: u128, added: u64) {
+        let count = self.series.entry(fingerprint).or_default();
+        *count = count.saturating_add(added);
     }
 
     fn add_range(&mut self, (start_ns, end_ns): (i64, i64)) {

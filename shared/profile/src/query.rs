@@ -1,6 +1,6 @@
 //! The queries of profiles that data nodes evaluate.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 use tricord_model::{DeletionSpec, Labels, Matcher};
@@ -26,10 +26,16 @@ pub struct ProfileSelector {
     pub span_ids: BTreeSet<[u8; 8]>,
     /// Selects the rows of these traces. Only operations that read rows apply it.
     pub trace_ids: BTreeSet<[u8; 16]>,
-    /// Whether the profiles are levels, and the result should record when each series exists. The proxy sets
-    /// this. Data nodes of format level 5 ignore it, and proxies of that level cannot decode such a result.
+    /// The spans of `trace_ids`, which select the rows that have no trace ID. The proxy sets this.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub trace_span_ids: BTreeSet<[u8; 8]>,
+    /// Whether the profiles are levels, and totals should list each of them. The proxy sets this. Older data
+    /// nodes ignore it, and older proxies cannot decode such a result.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub tracks_levels: bool,
+    pub lists_snapshots: bool,
+    /// The factor for the rows of each series in a call tree; empty if all series have the same weight.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub level_weights: BTreeMap<u64, u32>,
 }
 
 impl From<&DeletionSpec> for ProfileSelector {
@@ -50,14 +56,16 @@ impl ProfileSelector {
             profile_ids: BTreeSet::new(),
             span_ids: BTreeSet::new(),
             trace_ids: BTreeSet::new(),
-            tracks_levels: false,
+            trace_span_ids: BTreeSet::new(),
+            lists_snapshots: false,
+            level_weights: BTreeMap::new(),
         }
     }
 
     /// Returns whether the selected type is a [level](ProfileType::is_level).
     #[must_use]
     pub fn is_level(&self) -> bool {
-        self.tracks_levels || self.profile_type.as_ref().is_some_and(ProfileType::is_level)
+        self.lists_snapshots || self.profile_type.as_ref().is_some_and(ProfileType::is_level)
     }
 
     /// Returns whether a series has the selected type and satisfies the matchers.
@@ -84,8 +92,12 @@ impl ProfileSelector {
     /// Returns whether the rows of a span are selected.
     #[must_use]
     pub fn matches_span(&self, span: &SpanRef) -> bool {
-        (self.span_ids.is_empty() || self.span_ids.contains(&span.span_id))
-            && (self.trace_ids.is_empty() || self.trace_ids.contains(&span.trace_id.0))
+        let is_in_trace = match span.trace_id.0 {
+            _ if self.trace_ids.is_empty() => true,
+            id if id == [0; 16] => self.trace_span_ids.contains(&span.span_id),
+            id => self.trace_ids.contains(&id),
+        };
+        is_in_trace && (self.span_ids.is_empty() || self.span_ids.contains(&span.span_id))
     }
 
     /// Removes the rows that the span filter excludes. Returns `false` if there is a filter and no row passes

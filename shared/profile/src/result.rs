@@ -106,22 +106,20 @@ impl ProfileResult {
         }
     }
 
-    /// Appends a tag for the variant, and its data. Results that
-    /// [track levels](crate::ProfileSelector::tracks_levels) have their own tags.
+    /// Appends a tag for the variant, and its data. Totals that
+    /// [list snapshots](crate::ProfileSelector::lists_snapshots) have their own tag. The tags 6 and 7 are retired.
     pub fn encode(&self, out: &mut Writer<'_>) {
         match self {
             Self::Series(series) => write_list(0, series.iter(), out, |labels, out| labels.encode(out)),
             Self::LabelNames(names) => write_list(1, names.iter(), out, |name, out| out.str(name)),
             Self::Headers(headers) => write_list(2, headers.iter(), out, |header, out| header.encode(out)),
             Self::Totals(totals) => {
-                let with_history = totals.has_history();
-                out.u8(if with_history { 6 } else { 3 });
-                totals.encode(with_history, out);
+                out.u8(if totals.has_snapshots() { 8 } else { 3 });
+                totals.encode(out);
             }
             Self::Merge(profile) => {
-                let with_history = profile.has_history();
-                out.u8(if with_history { 7 } else { 4 });
-                profile.encode(with_history, out);
+                out.u8(4);
+                profile.encode(out);
             }
             Self::Raw(chunks) => write_list(5, chunks.iter(), out, |chunk, out| chunk.write(out)),
         }
@@ -136,8 +134,8 @@ impl ProfileResult {
             0 => Self::Series(read_list(input, Labels::decode)?),
             1 => Self::LabelNames(read_list(input, |input| input.str().map(str::to_owned))?),
             2 => Self::Headers(read_list(input, ProfileHeader::decode)?),
-            tag @ (3 | 6) => Self::Totals(ProfileTotals::decode(tag == 6, input)?),
-            tag @ (4 | 7) => Self::Merge(Box::new(MergedProfile::decode(tag == 7, input)?)),
+            tag @ (3 | 8) => Self::Totals(ProfileTotals::decode(tag == 8, input)?),
+            4 => Self::Merge(Box::new(MergedProfile::decode(input)?)),
             5 => Self::Raw(read_list(input, ProfileChunk::read)?),
             _ => return Err(CodecError::Invalid("unknown kind of profile result")),
         })

@@ -153,11 +153,24 @@ fn selector_filters_series_and_spans() {
 }
 
 #[test]
+fn trace_selects_rows_without_a_trace_id_by_its_spans() {
+    let selector = ProfileSelector {
+        trace_ids: [[1; 16]].into(),
+        trace_span_ids: [[2; 8]].into(),
+        ..ProfileSelector::new(0, 20)
+    };
+    let is_match = |(trace, span): (u8, u8)| {
+        selector.matches_span(&SpanRef { trace_id: TraceId([trace; 16]), span_id: [span; 8] })
+    };
+    assert_eq!([(1, 9), (0, 2), (0, 9), (3, 2)].map(is_match), [true, true, false, false]);
+}
+
+#[test]
 fn levels_are_averaged_over_time_and_added_over_series() {
     let chunks = [("a", 5, 10), ("a", 15, 30), ("b", 6, 100), ("b", 16, 100), ("b", 25, 40)]
         .map(|(pod, time_ms, value)| chunk(HEAP, pod, time_ms, &[("alloc", 0, value)]));
     let mut merged = merge(&chunks[..4], FrameDetail::Name);
-    merged.average_levels();
+    merged.average_levels(&ProfileSelector::new(5, 30), None);
     assert_eq!((merged.tree.total(), merged.range_ns), (120, Some((5_000_000, 16_000_010))));
     for (id, expected) in [(HEAP, [(5, 120), (25, 40)]), (ProfileType::CPU, [(5, 240), (25, 40)])] {
         let selector =
@@ -168,7 +181,7 @@ fn levels_are_averaged_over_time_and_added_over_series() {
             shard.add(&selector, &[], 20, &chunk.profiles[0].header);
             totals.merge(shard);
         }
-        let series = totals.finish(&selector, &[]);
+        let series = totals.finish(&selector, &[], 20);
         assert_eq!(series.len(), 1);
         assert_eq!(series[0].points.iter().map(|p| (p.time_ms, p.value)).collect::<Vec<_>>(), expected);
     }

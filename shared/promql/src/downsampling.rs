@@ -1,18 +1,26 @@
 //! Chooses the samples that downsampling keeps.
 //!
 //! The choice is a function of one aligned interval, so a query that downsamples raw data and a compaction get
-//! the same result. An interval is skipped if it already has the requested resolution. A gauge passes through
+//! the same result. An interval is skipped if it already has the requested resolution. A series passes through
 //! every shorter interval first, so its result does not depend on the resolution at which it was stored.
+//!
+//! A declared type can change, and is stored on another shard than its series. Every float series therefore keeps the
+//! increase, the extremes, the sum and the count of each interval. Its name selects only how it keeps them. The increase
+//! is omitted only if the values are those of a gauge: negative, or noise around a level.
 //!
 //! | Series | Kept in addition to the first and last sample, and stale markers with their neighbors |
 //! |---|---|
-//! | Counter | Both sides of each reset |
-//! | Gauge | The minimum and maximum, both sides of a decrease if it is the only one, and the sum and count of the rest |
+//! | Named like a counter | Both sides of each reset |
+//! | Other floats with few distinct values | Both sides of each change |
+//! | Other floats | The minimum and maximum with their ends (except in noise), and both sides of a decrease if it is the only one |
 //! | Counter histogram | Both sides of each reset or layout change |
 //! | Gauge histogram | All samples |
 
 mod buckets;
+mod deleted;
 mod interval;
+mod restored;
+mod rewritten;
 
 use tricord_model::downsampling::{
     DownsampledRange, DownsamplingCutoff, DownsamplingInfo, DroppedSamples, INTERVALS_MS, interval_end,
@@ -21,8 +29,13 @@ use tricord_model::downsampling::{
 use tricord_model::{Labels, SeriesPoints};
 
 pub use buckets::{BucketResets, is_classic_bucket};
+pub(crate) use deleted::is_deletion_marker;
+pub use deleted::restrict_and_mark;
+pub use restored::{tag_kept_samples, untag_kept_samples};
+pub use rewritten::add_downsampling;
+pub(crate) use rewritten::is_uncertainty_marker;
 
-/// Returns whether a metric name is that of a counter. Metadata is not used, because it changes over time.
+/// Returns whether a metric name is that of a counter.
 #[must_use]
 pub fn is_counter_name(name: &str) -> bool {
     ["_total", "_sum", "_count", "_bucket"].iter().any(|suffix| name.ends_with(suffix))
@@ -42,10 +55,7 @@ pub fn downsample(
     }
     let (is_counter, pinned_ms) = (is_counter_name(labels.name()), bucket_resets.timestamps(labels));
     for interval_ms in INTERVALS_MS {
-        // A counter has no sums to round, so skipping the shorter intervals does not change its result.
-        let is_required =
-            |length_ms: i64| length_ms == interval_ms || (length_ms > interval_ms && !is_counter);
-        let required = matching.iter().filter(|cutoff| is_required(cutoff.interval_ms));
+        let required = matching.iter().filter(|cutoff| cutoff.interval_ms >= interval_ms);
         if let Some(before_ms) = required.map(|cutoff| cutoff.before_ms).max() {
             DownsamplingPass { interval_ms, before_ms, is_counter, pinned_ms: &pinned_ms }.run(points);
         }
@@ -101,22 +111,30 @@ impl DownsamplingPass<'_> {
             interval_ms: self.interval_ms,
         };
         let mut keep = vec![true; points.len()];
-        let old_dropped = points.downsampling.as_mut().map(|info| std::mem::take(&mut info.dropped));
-        let mut old_dropped = old_dropped.unwrap_or_default().into_iter().peekable();
+        let mut old_dropped = points.downsampling.as_deref().map_or(&[][..], |info| &info.dropped[..]);
         let mut dropped: Vec<DroppedSamples> = Vec::new();
         while index < end {
             let first_ms = points.t_ms[index];
             let until_ms = interval_end(first_ms, self.interval_ms);
             let samples = index..index + points.t_ms[index..].iter().take_while(|t| **t <= until_ms).count();
-            dropped.extend(std::iter::from_fn(|| old_dropped.next_if(|old| old.first_ms < first_ms)));
+            let skipped = old_dropped.iter().take_while(|old| old.first_ms < first_ms).count();
+            let consumed = old_dropped.iter().take_while(|old| old.first_ms <= until_ms).count();
+            dropped.extend_from_slice(&old_dropped[..skipped]);
+
             interval::choose(self, points, samples.clone(), &mut keep);
-            if !self.is_counter {
-                let earlier = std::iter::from_fn(|| old_dropped.next_if(|old| old.first_ms <= until_ms));
-                dropped.extend(interval::summarize(points, samples.clone(), &keep, earlier));
+            let earlier = &old_dropped[skipped..consumed];
+            if earlier.iter().any(is_deletion_marker) {
+                dropped.extend(deleted::deletion_markers(first_ms));
             }
+            if !self.is_counter && earlier.iter().any(is_uncertainty_marker) {
+                dropped.push(rewritten::uncertainty_marker(first_ms, points.t_ms[samples.end - 1]));
+            }
+            dropped.extend(interval::summarize(self, points, samples.clone(), &keep, earlier));
+
+            old_dropped = &old_dropped[consumed..];
             index = next_pending(points, samples.end, self.interval_ms);
         }
-        dropped.extend(old_dropped);
+        dropped.extend_from_slice(old_dropped);
         let old_ranges = points.downsampling.take().map(|info| info.ranges).unwrap_or_default();
         let mut info = DownsamplingInfo { ranges: Vec::new(), dropped };
         overlay_range(&old_ranges, covered, &mut info);

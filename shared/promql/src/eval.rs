@@ -20,6 +20,7 @@ mod invariant;
 mod limits;
 mod matching;
 mod metric_schema;
+mod numeric_labels;
 mod options;
 mod range;
 mod relabel;

@@ -122,6 +122,12 @@ pub struct Annotations {
 }
 
 impl Annotations {
+    /// Returns whether the result used downsampled data.
+    #[must_use]
+    pub fn is_downsampled(&self) -> bool {
+        self.infos.iter().any(|info| info.contains(tricord_model::downsampling::RESOLUTION_NOTICE))
+    }
+
     /// Keeps at most `max` warnings and `max` infos. As in Prometheus, an extra annotation reports how many
     /// were omitted.
     #[must_use]

@@ -108,6 +108,19 @@ impl WriteRules {
         Ok(Self(rules))
     }
 
+    /// Returns the source labels of the rules that drop series.
+    pub fn filter_labels(&self) -> impl Iterator<Item = &str> {
+        use RelabelAction::{Drop, DropEqual, Keep, KeepEqual};
+        let filters = self.0.iter().filter(|rule| matches!(rule.action, Keep | Drop | KeepEqual | DropEqual));
+        filters.flat_map(|rule| &rule.source_labels).map(String::as_str)
+    }
+
+    /// Returns whether a `labeldrop` rule matches `name`.
+    #[must_use]
+    pub fn drops_label(&self, name: &str) -> bool {
+        self.0.iter().any(|rule| matches!(rule.action, RelabelAction::LabelDrop) && rule.regex.is_match(name))
+    }
+
     /// Applies the rules to a series whose labels are sorted by name and have no empty values.
     #[must_use]
     pub fn apply(&self, original: &[(&str, &str)]) -> RelabeledSeries {

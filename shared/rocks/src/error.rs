@@ -1,5 +1,6 @@
 //! Classifies RocksDB errors and gives them actionable messages.
 
+use std::io::ErrorKind;
 use std::path::Path;
 
 /// An error from RocksDB or from the validation of its files.
@@ -53,6 +54,14 @@ impl Error {
             _ if is_missing => Self::Corruption { path, message },
             rocksdb::ErrorKind::Corruption => Self::Corruption { path, message },
             _ => Self::Other { path, message },
+        }
+    }
+
+    pub(crate) fn from_io(path: &Path, error: &std::io::Error) -> Self {
+        let path = path.display().to_string();
+        match error.kind() {
+            ErrorKind::StorageFull | ErrorKind::QuotaExceeded => Self::DiskFull { path },
+            _ => Self::Other { path, message: error.to_string() },
         }
     }
 

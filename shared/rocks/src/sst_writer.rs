@@ -1,5 +1,6 @@
 //! Writes an SST file outside the database, to be ingested when it is complete.
 
+use std::fs::File;
 use std::path::{Path, PathBuf};
 
 use rocksdb::{DBCompressionType, SstFileWriter};
@@ -9,6 +10,9 @@ use crate::options::table_options;
 
 /// The block size of a file that is compressed on demand. Each block stores the common text of its values again.
 const COMPRESSED_BLOCK_BYTES: usize = 48 << 10;
+/// A file is synced in steps of this size, because a sync of the WAL waits for the writeback that is in progress.
+/// RocksDB's `bytes_per_sync` does not apply to these files.
+const SYNC_STEP_BYTES: u64 = 2 << 20;
 
 /// Buffers key-value pairs in memory and writes them as one SST file. Callers must limit how much data they buffer.
 pub struct SstWriter<'a> {
@@ -58,7 +62,15 @@ impl<'a> SstWriter<'a> {
         let Some(file) = &mut self.file else { return Ok(()) };
 
         self.pairs.sort_unstable();
-        self.pairs.drain(..).try_for_each(|(key, value)| file.put(key, value).map_err(convert_error))
+        for (key, value) in self.pairs.drain(..) {
+            let completed_steps = file.file_size() / SYNC_STEP_BYTES;
+            file.put(key, value).map_err(convert_error)?;
+            if file.file_size() / SYNC_STEP_BYTES > completed_steps {
+                let synced = File::open(&self.path).and_then(|file| file.sync_data());
+                synced.map_err(|error| Error::from_io(&self.path, &error))?;
+            }
+        }
+        Ok(())
     }
 
     /// Sorts the pairs, writes and syncs the file, and returns its size in bytes.

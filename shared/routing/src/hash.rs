@@ -55,6 +55,12 @@ pub fn target_shard(tenant: &Tenant, job: &str, instance: &str, shards: u32) -> 
     hasher.shard(shards)
 }
 
+/// Returns the shard whose primary coordinates an HA cluster.
+#[must_use]
+pub fn ha_cluster_shard(tenant: &Tenant, cluster: &str, shards: u32) -> ShardId {
+    shard_of_pairs(tenant, &[("cluster", cluster)], None, shards)
+}
+
 /// Returns the `job` and `instance` values if both are non-empty.
 fn find_target<'a>(pairs: &[(&'a str, &'a str)]) -> Option<(&'a str, &'a str)> {
     let (mut job, mut instance) = ("", "");

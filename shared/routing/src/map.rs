@@ -156,6 +156,24 @@ pub struct NodeInfo {
     pub demotion: Option<Demotion>,
 }
 
+impl NodeInfo {
+    /// Returns a live data node without a zone, for tests.
+    #[must_use]
+    pub fn querier(id: NodeId, rpc: &str) -> Self {
+        Self {
+            id,
+            role: NodeRole::Querier,
+            rpc: rpc.to_owned(),
+            http: String::new(),
+            zone: String::new(),
+            version: String::new(),
+            alive: true,
+            draining: false,
+            demotion: None,
+        }
+    }
+}
+
 /// The reason why a data node is out of service. It keeps its replicas and receives their entries, but is a primary
 /// or in sync only where a shard has no alternative.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -196,12 +214,19 @@ impl ShardConfig {
     }
 }
 
+/// Returns the start of a cluster ID, which distinguishes clusters in errors that can reach a tenant or a readiness probe.
+#[must_use]
+pub fn short_cluster_id(cluster_id: &str) -> &str {
+    cluster_id.get(..8).unwrap_or(cluster_id)
+}
+
 /// The shard map, as published by the metadata service.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShardMap {
     /// Increases with every change to the map.
     pub version: u64,
-    /// Generated when the cluster is created, and verified by every node.
+    /// Generated when the cluster is created, and verified by every node. Only cluster administrators may see it, because
+    /// it is the key of live tail checkpoints. See [`short_cluster_id`].
     pub cluster_id: String,
     /// All shards, indexed by shard number.
     pub shards: Vec<ShardConfig>,
@@ -245,6 +270,15 @@ impl ShardMap {
     #[must_use]
     pub fn shard(&self, shard: ShardId) -> Option<&ShardConfig> {
         self.shards.get(shard.0 as usize)
+    }
+
+    /// Replaces a shard's configuration if `config` has a higher epoch.
+    pub fn merge_config(&mut self, config: &ShardConfig) {
+        if let Some(current) = self.shards.get_mut(config.shard.0 as usize)
+            && current.epoch < config.epoch
+        {
+            current.clone_from(config);
+        }
     }
 
     /// Looks up a registered process by ID.

@@ -3,6 +3,7 @@
 //! It listens on 127.0.0.1, and forwards to the same port of a host. It has its own thread, because a test may block
 //! its runtime while a child process sends requests.
 
+use std::collections::BTreeMap;
 use std::net::{self, Ipv4Addr};
 use std::path::Path;
 use std::sync::Arc;
@@ -10,7 +11,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread::{self, JoinHandle};
 
 use anyhow::{Context, Result};
-use axum::body::Body;
+use axum::body::{Body, to_bytes};
 use hyper::body::Incoming;
 use hyper::header::{AUTHORIZATION, HeaderValue};
 use hyper::service::service_fn;
@@ -33,8 +34,6 @@ use crate::client::crypto_provider;
 pub(crate) const HOSTS: [&str; 3] = ["127.0.0.2", "127.0.0.3", "127.0.0.4"];
 /// The user `operator` with the password `secret`.
 const CREDENTIALS: &str = "Basic b3BlcmF0b3I6c2VjcmV0";
-const METRICS_REJECTION: &str =
-    "three hosts have no common /metrics; list this test in integration/three_hosts/excluded.txt";
 
 type HostClient = Client<HttpsConnector<HttpConnector>, Body>;
 
@@ -183,18 +182,27 @@ async fn route(backend: Arc<Backend>, request: Request<Body>) -> Result<Response
     if request.uri().path().ends_with("/-/reload") {
         return broadcast(&backend, request).await;
     }
-    if request.uri().path() != "/metrics" {
-        return forward_request(&backend, request).await;
+    if request.uri().path() == "/metrics" {
+        return sum_metrics(&backend).await;
     }
+    forward_request(&backend, request).await
+}
 
-    // A test must not mistake the metrics of one host for the total, so it must name the host.
-    let query = request.uri().query().unwrap_or_default();
-    match HOSTS.into_iter().find(|host| query.strip_prefix("host=") == Some(*host)) {
-        Some(host) => backend.send(host, request).await,
-        None => {
-            Ok(Response::builder().status(StatusCode::NOT_IMPLEMENTED).body(Body::from(METRICS_REJECTION))?)
+/// Returns each series of `/metrics`, summed over the hosts.
+async fn sum_metrics(backend: &Backend) -> Result<Response<Body>> {
+    let mut sums: BTreeMap<String, f64> = BTreeMap::new();
+    for host in HOSTS {
+        let response = backend.send(host, Request::get("/metrics").body(Body::empty())?).await?;
+        let body = to_bytes(response.into_body(), usize::MAX).await?;
+
+        for line in std::str::from_utf8(&body)?.lines().filter(|line| !line.starts_with('#')) {
+            let (series, value) = line.rsplit_once(' ').context("a series has no value")?;
+            *sums.entry(series.to_owned()).or_default() += value.parse::<f64>()?;
         }
     }
+
+    let lines: Vec<String> = sums.iter().map(|(series, sum)| format!("{series} {sum}\n")).collect();
+    Ok(Response::new(Body::from(lines.concat())))
 }
 
 async fn forward_request(backend: &Backend, mut request: Request<Body>) -> Result<Response<Body>> {

@@ -3,10 +3,8 @@
 use anyhow::{Context, Result, ensure};
 use tricord_model::SlowPath;
 
-use crate::balancer::HOSTS;
 use crate::client::TestClient;
 use crate::cluster::LocalCluster;
-use crate::three_hosts;
 
 impl TestClient {
     /// Returns the text of `/metrics`.
@@ -47,15 +45,7 @@ impl TestClient {
     /// Same as [`TestClient::flush`]. Also fails if a series of `tricord_slow_path_total` is missing or not zero.
     pub async fn ensure_no_slow_paths(&self) -> Result<()> {
         self.flush().await?;
-        if !three_hosts::is_selected() {
-            return ensure_slow_path_counts_are_zero(&self.metrics_text().await?);
-        }
-
-        for host in HOSTS {
-            let text = self.get("/metrics", &[("host", host)]).await?.success()?.text();
-            ensure_slow_path_counts_are_zero(&text).context(host)?;
-        }
-        Ok(())
+        ensure_slow_path_counts_are_zero(&self.metrics_text().await?)
     }
 }
 

@@ -33,6 +33,13 @@ impl Query {
     pub fn is_precise(&self) -> bool {
         self.hints.iter().any(|(name, value)| name == "precise" && *value == Value::Bool(true))
     }
+
+    /// Returns whether the query has the hint `by_end=true`. Metrics other than `compare()` then count each span in
+    /// the step in which it ends.
+    #[must_use]
+    pub fn is_by_end(&self) -> bool {
+        self.hints.iter().any(|(name, value)| name == "by_end" && *value == Value::Bool(true))
+    }
 }
 
 /// The main expression of a query.

@@ -17,6 +17,7 @@ use std::ops::Range;
 use tricord_model::allocation;
 use tricord_model::codec::{CodecError, Reader, Writer};
 
+use crate::ast::{Attribute, Intrinsic};
 use crate::value::Value;
 pub use aggregator::{RollupRequirements, SpanAggregator};
 pub use bucket::{Bucket, estimate_quantile};
@@ -144,6 +145,20 @@ impl PartialSeries {
             SeriesState::Counts(counts) => Some((key, counts.total())),
             _ => None,
         })
+    }
+
+    /// Changes the states of a `compare()` query as if `attribute` had `value` in every span.
+    pub fn set_compared_value(&mut self, attribute: &Attribute, value: &str) {
+        let name = Value::Text(attribute.label().into());
+        self.series.retain(|key, _| key.get(1) != Some(&name));
+
+        // Every span has exactly one status, so these states add up to all spans of their side.
+        let status = Value::Text(Attribute::Intrinsic(Intrinsic::Status).label().into());
+        let by_status = self.series.iter().filter(|(key, _)| key.get(1) == Some(&status));
+        let states: Vec<_> = by_status.map(|(key, state)| (key[0].clone(), state.clone())).collect();
+        for (side, state) in states {
+            self.merge_state(vec![side, name.clone(), Value::Text(value.to_owned().into())], state);
+        }
     }
 
     /// Splits the states of a `compare()` query into the selection and the baseline.

@@ -3,9 +3,9 @@
 
 use std::collections::BTreeSet;
 
-use tricord_model::{SamplingThreshold, Tenant};
+use tricord_model::{SamplingThreshold, TAG_PREFIX, Tenant};
 
-use crate::ast::{Attribute, Body, Expr, Intrinsic, Op, Spans as SpansExpr, Stage};
+use crate::ast::{Attribute, Body, Expr, Intrinsic, Op, Scope, Spans as SpansExpr, Stage};
 use crate::filter::collect_conjuncts;
 use crate::parser::ParseError;
 use crate::referenced_attributes::stage_attributes;
@@ -73,6 +73,7 @@ impl SamplingRule {
             },
             Some(Err(error)) => return Err(ParseError(format!("match: {error}"))),
         };
+        stages.as_deref().map_or(Ok(()), reject_query_attributes)?;
         let pipeline = stages.as_deref().map(SpansetPipeline::new);
         Ok(Self {
             name,
@@ -121,6 +122,21 @@ impl SamplingRule {
             false => Some(roots.iter().all(Option::is_some)),
         }
     }
+}
+
+/// Rejects tags and the cluster, which only queries add. A rule that keeps traces by them would never match, and leave
+/// the traces to a later rule.
+fn reject_query_attributes(stages: &[Stage]) -> Result<(), ParseError> {
+    for attribute in stage_attributes(stages) {
+        if let Attribute::Named(Scope::Resource, name) = attribute
+            && (name.starts_with(TAG_PREFIX) || name == "__cluster__")
+        {
+            return Err(ParseError(format!(
+                "match: {name} is resolved only in queries; select by stored attributes instead"
+            )));
+        }
+    }
+    Ok(())
 }
 
 /// Returns whether the query is `{}`.
@@ -196,6 +212,16 @@ impl SamplingRules {
         self.rules.iter().find(|rule| rule.matches(spans, tree))
     }
 
+    /// Returns whether a trace with these spans is pinned, or is kept regardless of its ID and its other spans.
+    #[must_use]
+    pub fn protects(&self, spans: &dyn SpanSource, tree: &TraceTree<'_>) -> bool {
+        let ignores_other_spans = |rule: &&SamplingRule| {
+            rule.pin_range.is_some() || rule.pipeline.as_ref().is_some_and(SpansetPipeline::is_span_local)
+        };
+        let leading = self.rules.iter().take_while(|rule| rule.keep == SamplingThreshold::ALL);
+        leading.filter(ignores_other_spans).any(|rule| rule.matches(spans, tree))
+    }
+
     /// Returns the sampling threshold for traces that match no rule's filter. The first rule without a filter
     /// sets it. If there is no such rule, all of these traces are kept.
     #[must_use]
@@ -248,6 +274,8 @@ mod tests {
             (Some("{"), 0.1, "match: "),
             (Some("{} | rate()"), 0.1, "not a metrics query"),
             (Some(" "), 0.1, "match is empty"),
+            (Some("{resource.tag_tier = \"gold\"}"), 1.0, "tag_tier"),
+            (Some("{.tag_tier = nil}"), 0.1, "tag_tier"),
             (None, 1.5, "from 0 to 1"),
             (None, f64::NAN, "from 0 to 1"),
         ] {

@@ -41,6 +41,8 @@ pub struct SpanHeader {
     pub parent_id: [u8; 8],
     /// Whether the span kind is `server`. A client span and a server span may share an ID.
     pub is_server: bool,
+    /// Whether the span kind is `client`.
+    pub is_client: bool,
     /// The start time in Unix nanoseconds.
     pub start_ns: u64,
     /// The end time in Unix nanoseconds.
@@ -70,6 +72,37 @@ pub fn find_root(headers: &[SpanHeader]) -> Option<usize> {
         let id = headers[index].id;
         headers.iter().all(|other| other.id != id || other.parent_id == id).then_some(index)
     })
+}
+
+/// Returns the index of each span's parent, if it is in the trace.
+///
+/// In Zipkin's model, both spans of a call have the same ID and parent ID. The client span is then the parent of the
+/// server span, and the server span is the parent of the spans that refer to the ID.
+#[must_use]
+pub fn find_parents(headers: &[SpanHeader]) -> Vec<Option<u32>> {
+    // For each ID, the first server span, the first client span and the first other span.
+    let mut by_id: HashMap<[u8; 8], [Option<u32>; 3]> = HashMap::with_capacity(headers.len());
+    for (index, header) in headers.iter().enumerate() {
+        let slot = if header.is_server { 0 } else { 2 - usize::from(header.is_client) };
+        by_id.entry(header.id).or_default()[slot].get_or_insert(index as u32);
+    }
+
+    let has_shared_ids = by_id.len() < headers.len();
+    let find_parent = |(index, header): (usize, &SpanHeader)| {
+        if has_shared_ids
+            && header.is_server
+            && let Some([_, Some(client), _]) = by_id.get(&header.id)
+        {
+            return Some(*client);
+        }
+
+        let candidates = by_id.get(&header.parent_id).filter(|_| header.parent_id != [0; 8])?;
+        // A server span that refers to its own ID means the other span with that ID.
+        let skipped = usize::from(header.is_server && header.parent_id == header.id);
+        let parent = candidates.iter().skip(skipped).find_map(|candidate| *candidate);
+        parent.filter(|parent| *parent as usize != index)
+    };
+    headers.iter().enumerate().map(find_parent).collect()
 }
 
 /// The value of an attribute on one span: absent, a single value or a list.
@@ -115,8 +148,6 @@ pub struct TraceTree<'a> {
     spans: &'a dyn SpanSource,
     headers: OnceCell<Vec<SpanHeader>>,
     structure: OnceCell<TreeStructure>,
-    /// For each parent ID, the number of spans that have it.
-    child_counts: OnceCell<HashMap<[u8; 8], u32>>,
     root: OnceCell<Option<usize>>,
     duration_ns: OnceCell<i64>,
 }
@@ -129,7 +160,6 @@ impl<'t> TraceTree<'t> {
             spans,
             headers: OnceCell::new(),
             structure: OnceCell::new(),
-            child_counts: OnceCell::new(),
             root: OnceCell::new(),
             duration_ns: OnceCell::new(),
         }
@@ -149,15 +179,6 @@ impl<'t> TraceTree<'t> {
     #[must_use]
     pub fn parent(&self, span: usize) -> Option<usize> {
         self.structure().parents[span].map(|parent| parent as usize)
-    }
-
-    fn child_count(&self, span: usize) -> u32 {
-        let counts = self.child_counts.get_or_init(|| {
-            let mut counts = HashMap::with_capacity(self.headers().len());
-            self.headers().iter().for_each(|header| *counts.entry(header.parent_id).or_default() += 1);
-            counts
-        });
-        counts.get(&self.headers()[span].id).copied().unwrap_or(0)
     }
 
     fn duration_ns(&self) -> i64 {
@@ -186,7 +207,7 @@ impl<'t> TraceTree<'t> {
         let nested_set_value =
             |field_index: usize| Value::Int(self.structure().nested_set[span][field_index]).into();
         match field {
-            Intrinsic::ChildCount => Value::Int(i64::from(self.child_count(span))).into(),
+            Intrinsic::ChildCount => Value::Int(i64::from(self.structure().child_counts[span])).into(),
             Intrinsic::TraceDuration => Value::Duration(self.duration_ns()).into(),
             Intrinsic::RootName => root_value(&Attribute::Intrinsic(Intrinsic::Name)),
             Intrinsic::RootService => root_value(&service_name()),
@@ -202,6 +223,8 @@ impl<'t> TraceTree<'t> {
 pub(crate) struct TreeStructure {
     /// The index of each span's parent.
     parents: Vec<Option<u32>>,
+    /// The number of each span's children.
+    child_counts: Vec<u32>,
     /// The spans that are connected to a root, in depth-first preorder.
     preorder: Vec<u32>,
     /// The nested set numbers of each span: left, right and the parent's left.
@@ -210,22 +233,7 @@ pub(crate) struct TreeStructure {
 
 impl TreeStructure {
     fn new(headers: &[SpanHeader]) -> Self {
-        // For each ID, the first non-server span and the first server span.
-        let mut by_id: HashMap<[u8; 8], [Option<u32>; 2]> = HashMap::with_capacity(headers.len());
-        for (index, header) in headers.iter().enumerate() {
-            by_id.entry(header.id).or_default()[usize::from(header.is_server)].get_or_insert(index as u32);
-        }
-
-        let is_root = |header: &SpanHeader| header.parent_id == [0; 8];
-        let parent = |index: usize, header: &SpanHeader| {
-            let [client, server] = by_id.get(&header.parent_id).filter(|_| !is_root(header))?;
-            // If a client and a server span share an ID, the client is the parent of server spans and the
-            // server is the parent of all others.
-            let parent = if header.is_server { client.or(*server) } else { server.or(*client) };
-            parent.filter(|parent| *parent as usize != index)
-        };
-        let parents: Vec<Option<u32>> =
-            headers.iter().enumerate().map(|(index, header)| parent(index, header)).collect();
+        let parents = find_parents(headers);
 
         let mut children: Vec<SmallVec<[u32; 4]>> = vec![SmallVec::new(); headers.len()];
         for (index, parent) in parents.iter().enumerate() {
@@ -235,10 +243,13 @@ impl TreeStructure {
         }
 
         let preorder = Vec::with_capacity(headers.len());
-        let mut tree = Self { parents, preorder, nested_set: vec![[0; 3]; headers.len()] };
+        let child_counts = children.iter().map(|list| list.len() as u32).collect();
+        let mut tree = Self { parents, child_counts, preorder, nested_set: vec![[0; 3]; headers.len()] };
         let mut counter = 0;
-        for root in (0..headers.len()).filter(|index| is_root(&headers[*index])) {
-            tree.assign_nested_set(root, &children, &mut counter);
+        for (index, header) in headers.iter().enumerate() {
+            if header.parent_id == [0; 8] && tree.parents[index].is_none() {
+                tree.assign_nested_set(index, &children, &mut counter);
+            }
         }
         tree
     }

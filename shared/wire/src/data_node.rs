@@ -39,6 +39,13 @@ pub trait DataNode: Send + Sync + 'static {
     ) -> Result<pb::ClaimSamplesResponse, Error> {
         Err(Error::new(ErrorKind::Invalid, "this node does not support HA deduplication"))
     }
+    /// Merges or returns the HA elections of a shard.
+    async fn sync_elections(
+        &self,
+        _request: pb::SyncElectionsRequest,
+    ) -> Result<pb::SyncElectionsResponse, Error> {
+        Err(Error::new(ErrorKind::Invalid, "this node does not replicate HA elections"))
+    }
     /// Reads or updates the in-memory state of a tenant's OpAMP agents.
     async fn sync_agents(&self, _request: pb::SyncAgentsRequest) -> Result<pb::SyncAgentsResponse, Error> {
         Err(Error::new(ErrorKind::Invalid, "this node does not support agent control"))
@@ -142,6 +149,13 @@ impl DataNode for RemoteDataNode {
         request: pb::ClaimSamplesRequest,
     ) -> Result<pb::ClaimSamplesResponse, Error> {
         Ok(self.client.clone().claim_samples(request).await?.into_inner())
+    }
+
+    async fn sync_elections(
+        &self,
+        request: pb::SyncElectionsRequest,
+    ) -> Result<pb::SyncElectionsResponse, Error> {
+        Ok(self.client.clone().sync_elections(request).await?.into_inner())
     }
 
     async fn sync_agents(&self, request: pb::SyncAgentsRequest) -> Result<pb::SyncAgentsResponse, Error> {
@@ -250,6 +264,13 @@ impl data_node_server::DataNode for DataNodeServer {
         request: Request<pb::ClaimSamplesRequest>,
     ) -> Result<Response<pb::ClaimSamplesResponse>, Status> {
         Ok(Response::new(self.0.claim_samples(request.into_inner()).await?))
+    }
+
+    async fn sync_elections(
+        &self,
+        request: Request<pb::SyncElectionsRequest>,
+    ) -> Result<Response<pb::SyncElectionsResponse>, Status> {
+        Ok(Response::new(self.0.sync_elections(request.into_inner()).await?))
     }
 
     async fn sync_agents(

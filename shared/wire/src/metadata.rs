@@ -100,7 +100,7 @@ metadata_service! {
     demote(DemoteRequest) -> DemoteResponse;
     /// Reports the results of a process's probes. Requires format level 7.
     report_health(HealthReport) -> HealthResponse;
-    /// Commits only the shard counts of high-volume log streams, so that ingesters may call it.
+    /// Commits only pushed groups and the shard counts of high-volume log streams, so that ingesters may call it.
     commit_spread_streams(CommitRecordsRequest) -> CommitRecordsResponse;
     /// Lists the collections of the configuration store.
     list_record_tenants(ListRecordTenantsRequest) -> ListRecordTenantsResponse;

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, ensure};
 use tricord_cli::stderr;
-use tricord_incidents::deletion::{delete_records, erase_traces};
+use tricord_incidents::deletion;
 use tricord_metadata_client::ClusterHandle;
-use tricord_model::{DeletionSpec, HumanDuration, RecordedDeletion, Tenant, TraceId};
-use tricord_proxy_engine::erasure::{MAX_FOUND_TRACES, TraceSelection};
+use tricord_model::{DeletionSpec, DeletionTarget, HumanDuration, RecordedDeletion, Tenant, TraceId};
+use tricord_proxy_engine::erasure::MAX_FOUND_TRACES;
 use tricord_proxy_engine::{Engine, Error, deletion_log};
 use tricord_runtime::{MemoryBudget, Metrics};
 use tricord_wire::proto::datanode::FlushRequest;
@@ -34,37 +34,41 @@ pub(super) async fn read(cluster: &ClusterHandle) -> Result<Option<Vec<RecordedD
 
 /// Repeats all `deletions`, even if some fail.
 pub(super) async fn repeat(cluster: &ClusterHandle, deletions: Vec<RecordedDeletion>) -> Result<()> {
-    let mut specs = Vec::new();
+    let mut targets = Vec::new();
     let mut erased: BTreeMap<Tenant, Vec<TraceId>> = BTreeMap::new();
     for recorded in deletions {
         let tenant = Tenant::new(&recorded.tenant)?;
-        let mut spec = recorded.decode_spec()?;
-        if spec.is_erasure() {
-            erased.entry(tenant).or_default().extend(spec.erased_traces);
-        } else {
-            // An open time range must not include what clients have written since the restore.
-            spec.end_ms = spec.end_ms.min(recorded.time_ms.saturating_add(MAX_FUTURE_MS));
-            specs.push((tenant, spec));
+        match recorded.decode_target()? {
+            DeletionTarget::Records(spec) if spec.is_erasure() => {
+                erased.entry(tenant).or_default().extend(spec.erased_traces);
+            }
+            DeletionTarget::Records(mut spec) => {
+                // An open time range must not include what clients have written since the restore.
+                spec.end_ms = spec.end_ms.min(recorded.time_ms.saturating_add(MAX_FUTURE_MS));
+                if spec.start_ms <= spec.end_ms {
+                    targets.push((tenant, DeletionTarget::Records(spec)));
+                }
+            }
+            target => targets.push((tenant, target)),
         }
     }
-    specs.retain(|(_, spec)| spec.start_ms <= spec.end_ms);
 
     // Erasures are combined, because each one holds a tombstone until all files are rewritten.
     for (tenant, ids) in erased {
         let erasures = ids.chunks(MAX_FOUND_TRACES).filter_map(|ids| DeletionSpec::erasure(ids.to_vec()));
-        specs.extend(erasures.map(|erasure| (tenant.clone(), erasure)));
+        targets.extend(erasures.map(|erasure| (tenant.clone(), DeletionTarget::Records(erasure))));
     }
 
     let engine = start_engine(cluster)?;
     let mut failures = 0;
-    for (tenant, spec) in &specs {
-        let mut result = apply(&engine, tenant, spec).await;
+    for (tenant, target) in &targets {
+        let mut result = deletion::repeat(&engine, tenant, target).await;
         if matches!(result, Err(Error::Execution(_))) {
             // A cleanup that fails on one node may still have freed the quota that this deletion needs.
             if let Err(error) = clean_tombstones(cluster).await {
                 stderr::print(&format!("tricord: cannot clean tombstones: {error}\n"));
             }
-            result = apply(&engine, tenant, spec).await;
+            result = deletion::repeat(&engine, tenant, target).await;
         }
         if let Err(error) = result {
             failures += 1;
@@ -77,14 +81,6 @@ pub(super) async fn repeat(cluster: &ClusterHandle, deletions: Vec<RecordedDelet
          empty all data directories and restore again"
     );
     Ok(())
-}
-
-async fn apply(engine: &Engine, tenant: &Tenant, spec: &DeletionSpec) -> Result<(), Error> {
-    if spec.is_erasure() {
-        let selection = TraceSelection::Ids(spec.erased_traces.clone());
-        return erase_traces(engine, tenant, &selection, false).await.map(drop);
-    }
-    delete_records(engine, tenant, spec).await.map(drop)
 }
 
 /// Frees the tenants' quotas of tombstones, which the deletes of many days can exceed.

@@ -9,7 +9,9 @@ use prometheus_client::metrics::gauge::Gauge;
 use tricord_backup::{ProgressReporter, newest_backup_time};
 use tricord_cli::stderr;
 use tricord_http_server::{bind, serve_http};
+use tricord_ingester::Ingester;
 use tricord_metadata_client::ClusterHandle;
+use tricord_model::Tenant;
 use tricord_runtime::Metrics;
 
 use super::create::{BackupArguments, create_from_arguments, print_summary, wait_for_map};
@@ -17,6 +19,7 @@ use super::{REPORTER, open_location};
 use crate::cli::cluster::metadata_addresses;
 use crate::config::{AccessFile, Settings, WebConfigFile, web_config};
 use crate::server::process::ProcessContext;
+use crate::server::self_monitoring::internal_ingester;
 use crate::server::{auth, rpc_secret};
 
 /// The delay after the first failure. It doubles with each further failure.
@@ -27,6 +30,11 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(3_600);
 /// Reports progress rarely, because the stderr of a long-running process usually goes to a log.
 const LOG_REPORTER: ProgressReporter =
     ProgressReporter { progress_interval: Duration::from_secs(600), ..REPORTER };
+
+/// Interval at which the metrics of `TricordBackupTooOld` are written to the cluster.
+const REPORT_INTERVAL: Duration = Duration::from_secs(60);
+const LAST_SUCCESS: &str = "tricord_backup_last_success_timestamp_seconds";
+const INTERVAL: &str = "tricord_backup_interval_seconds";
 
 /// The metrics of scheduled backups.
 struct BackupMetrics {
@@ -40,7 +48,7 @@ impl BackupMetrics {
     fn new(metrics: &Metrics) -> Self {
         Self {
             last_success: metrics.gauge(
-                "tricord_backup_last_success_timestamp_seconds",
+                LAST_SUCCESS,
                 "Start time of the newest backup whose files all exist, or 0 if there is none",
             ),
             duration: metrics
@@ -53,6 +61,18 @@ impl BackupMetrics {
 
     fn record_success(&self, newest: jiff::Timestamp) {
         self.last_success.set(newest.as_second());
+    }
+}
+
+/// Writes the time of the last backup and the interval to the self-monitoring tenant. Never returns.
+async fn report_to_cluster(ingester: &Ingester, metrics: &BackupMetrics, interval: Duration) {
+    loop {
+        let text =
+            format!("{LAST_SUCCESS} {}\n{INTERVAL} {}\n", metrics.last_success.get(), interval.as_secs());
+        if let Err(error) = ingester.import_text(&Tenant::self_monitoring(), &text).await {
+            tracing::debug!(%error, "cannot write the time of the last backup");
+        }
+        tokio::time::sleep(REPORT_INTERVAL.min(interval)).await;
     }
 }
 
@@ -69,6 +89,8 @@ pub(crate) async fn run(
     let mut process = ProcessContext::new(settings.clone());
     process.reload_on_sighup()?;
     let metrics = BackupMetrics::new(&process.metrics);
+    process.metrics.gauge(INTERVAL, "Interval between backups").set(i64::try_from(interval.as_secs())?);
+    let ingester = internal_ingester(&process, cluster.clone());
     if let Some(file) = web_config::load_rpc_tls(&settings.rpc_tls)? {
         auth::watch_rpc_tls(file, &mut process);
     }
@@ -115,6 +137,7 @@ pub(crate) async fn run(
     tokio::select! {
         result = process.run(shutdown) => result,
         () = backup_loop => Ok(()),
+        () = report_to_cluster(&ingester, &metrics, interval), if settings.own_telemetry => Ok(()),
     }
 }
 

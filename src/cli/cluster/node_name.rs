@@ -63,23 +63,12 @@ fn has_name(node: &NodeInfo, name: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use tricord_routing::NodeRole;
-
     use super::*;
 
     #[test]
     fn finds_nodes_by_id_address_host_or_pod() {
-        let node = |(id, rpc, alive): (u64, &str, bool)| NodeInfo {
-            id: NodeId(id),
-            role: NodeRole::Querier,
-            rpc: rpc.to_owned(),
-            http: String::new(),
-            zone: String::new(),
-            version: String::new(),
-            alive,
-            draining: false,
-            demotion: None,
-        };
+        let node =
+            |(id, rpc, alive): (u64, &str, bool)| NodeInfo { alive, ..NodeInfo::querier(NodeId(id), rpc) };
         let nodes = [
             (1, "querier-1.querier:7301", false),
             (2, "querier-10.querier:7301", true),

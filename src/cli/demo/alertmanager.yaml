@@ -4,6 +4,9 @@ route:
   group_by: [alertname, service]
   group_wait: 1s
   group_interval: 1m
+  routes:
+    # The alerts of the rules already page for the same fault.
+    - {matchers: ['alertname="TricordIncident"'], receiver: team-chat}
 
 receivers:
   - name: shop-pager

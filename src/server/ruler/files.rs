@@ -1,5 +1,5 @@
-//! Finds and reads the rule files in `--rule-files`, combines them with those of `--scrape-config` and with
-//! PrometheusRule objects, and reloads them on change.
+//! Finds and reads the rule files in `--rule-files`, combines them with those of `--scrape-config`, with
+//! PrometheusRule objects and with the provided alerts, and reloads them on change.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,9 @@ use anyhow::{Context, Result, bail};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tricord_model::Tenant;
-use tricord_ruler::{ClusterGroupStore, GroupMap, RuleObjectStatus, parse_rule_files};
+use tricord_ruler::{
+    ClusterGroupStore, GroupMap, PROVIDED_NAMESPACE, RuleObjectStatus, check_rule_reload, parse_rule_files,
+};
 
 use crate::config::digest;
 use crate::config::file::{read_rule_file, split_tenant};
@@ -22,6 +24,9 @@ use crate::server::process::ProcessContext;
 /// Separator for joining all patterns into one string, because a `WatchedFile` has only one path. Patterns
 /// contain no commas, because list settings are comma-separated.
 const PATTERN_SEPARATOR: char = ',';
+
+/// The alerts about Tricord itself, which are evaluated on its self-monitoring metrics.
+const PROVIDED_ALERTS: &str = include_str!("../../../deploy/monitoring/alerts.yaml");
 
 /// The contents of all rule files, by tenant and path.
 #[derive(Clone, PartialEq)]
@@ -54,19 +59,28 @@ impl FileContent for RuleFileTexts {
     fn parse(&self) -> Result<Self::ParsedConfig> {
         Ok(parse_rule_files(&self.0)?)
     }
+
+    fn check_reload(&self, current: &Self) -> Result<()> {
+        Ok(check_rule_reload(&current.0, &self.0)?)
+    }
 }
 
 /// The rule files of `--rule-files` and of `--scrape-config`.
 pub(super) struct RuleSources {
     files: Option<WatchedFile<RuleFileTexts>>,
     prometheus: Option<PrometheusRuleFiles>,
+    /// Empty without self-monitoring.
+    provided: GroupMap,
 }
 
 impl RuleSources {
     /// Reads and validates the files.
     pub(super) fn open(settings: &Settings) -> Result<Self> {
         let patterns = settings.rule_files.join(&PATTERN_SEPARATOR.to_string());
+        let provided_key = (Tenant::self_monitoring(), PathBuf::from(PROVIDED_NAMESPACE));
+        let provided = settings.own_telemetry.then(|| (provided_key, PROVIDED_ALERTS.to_owned()));
         Ok(Self {
+            provided: parse_rule_files(&provided.into_iter().collect())?,
             files: WatchedFile::open(Path::new(&patterns))?,
             prometheus: open_prometheus_file(&settings.scrape_config)?,
         })
@@ -80,7 +94,7 @@ impl RuleSources {
         store: &Arc<ClusterGroupStore>,
         proxy: tricord_proxy::Proxy,
     ) {
-        let sources = Arc::new(Mutex::new([GroupMap::new(), GroupMap::new(), GroupMap::new()]));
+        let sources = Arc::new(Mutex::new(<[GroupMap; 4]>::default()));
         let update_source = |index: usize| {
             let sources = Arc::clone(&sources);
             let store = Arc::clone(store);
@@ -91,6 +105,7 @@ impl RuleSources {
                 store.set_files(sources.iter().flat_map(GroupMap::clone).collect());
             }
         };
+        update_source(3)(self.provided);
         if let Some(files) = self.files {
             files.watch(process, "tricord_rule_files_last_reload_successful", update_source(0));
         }

@@ -1,6 +1,7 @@
 //! Stores the notification state in the metadata group.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use tricord_metadata_client::namespaces::NOTIFICATIONS;
 use tricord_metadata_client::{ClusterHandle, ErrorKind, RecordChanges};
@@ -12,6 +13,8 @@ use tricord_ruler::ClusterGroupStore;
 pub(super) struct ClusterStateStore {
     pub(super) cluster: ClusterHandle,
     pub(super) groups: Arc<ClusterGroupStore>,
+    /// Before this is set, a tenant's files are all that is known. A holder would drop the stored receivers' notifications.
+    pub(super) are_receivers_loaded: Arc<AtomicBool>,
 }
 
 #[async_trait::async_trait]
@@ -51,7 +54,7 @@ impl StateStore for ClusterStateStore {
     }
 
     fn has_lease(&self, tenant: &Tenant) -> bool {
-        self.groups.has_notification_lease(tenant)
+        self.are_receivers_loaded.load(Ordering::Acquire) && self.groups.has_notification_lease(tenant)
     }
 }
 

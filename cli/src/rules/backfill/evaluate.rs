@@ -187,13 +187,12 @@ impl GroupBackfiller<'_> {
     async fn query_rule(&mut self, index: usize, eval_times_ms: &[i64]) -> Result<Vec<EvaluationResult>> {
         let group = Arc::clone(self.state.group());
         let Some(rule) = group.rules.get(index) else { return Ok(Vec::new()) };
-        let (text, times_ms): (&str, Vec<i64>) = (
-            rule.expression.text(),
-            eval_times_ms.iter().map(|eval_time_ms| self.state.query_time_ms(*eval_time_ms)).collect(),
-        );
+        let text = rule.expression.query_text();
+        let times_ms: Vec<i64> =
+            eval_times_ms.iter().map(|eval_time_ms| self.state.query_time_ms(*eval_time_ms)).collect();
         match rule.expression.language() {
-            QueryLanguage::PromQl => self.run_range_queries(text, &times_ms).await,
-            language => self.run_instant_queries(language, text, &times_ms).await,
+            QueryLanguage::PromQl => self.run_range_queries(&text, &times_ms).await,
+            language => self.run_instant_queries(language, &text, &times_ms).await,
         }
     }
 

@@ -18,6 +18,7 @@ use super::ValidationError;
 use super::global::{GlobalConfig, ScrapeTiming};
 use super::protocol::{NameEscaping, NameValidation, ScrapeProtocol, accept_header};
 use super::values::{BinarySize, YamlBool};
+use crate::probe::ProbeSettings;
 
 /// The lowest and highest schema of exponential native histograms.
 const MIN_SCHEMA: f64 = -4.0;
@@ -77,6 +78,8 @@ pub struct ScrapeSettings {
     pub label_name_length_limit: usize,
     /// Maximum length of a label value, in bytes.
     pub label_value_length_limit: usize,
+    /// If it is set, the targets are probed instead of scraped.
+    pub probe: Option<ProbeSettings>,
 }
 
 with_discovery_fields! {
@@ -119,6 +122,7 @@ with_discovery_fields! {
         label_value_length_limit: Option<usize>,
         keep_dropped_targets: Option<usize>,
         scrape_failure_log_file: Option<IgnoredAny>,
+        probe: Option<ProbeSettings>,
     }
 }
 
@@ -158,6 +162,7 @@ impl JobConfig {
             ));
         }
         let http = self.take_http_config().into_settings(dir).map_err(ValidationError::from_message)?;
+        let http = if settings.probe.is_some() { http.for_probes() } else { http };
         if self.name().is_empty() {
             return Err(ValidationError::new("job_name", "is required"));
         }
@@ -175,18 +180,26 @@ impl JobConfig {
         })
     }
 
-    /// Rejects URLs as static targets, unless relabeling can turn them into addresses.
+    /// Rejects static targets of the wrong form, unless relabeling can change them.
     fn validate_static_targets(&self) -> Result<(), ValidationError> {
+        if !self.relabel_configs.is_empty() {
+            return Ok(());
+        }
+
         let mut targets = self.static_configs.iter().flat_map(|group| &group.targets);
+        if let Some(probe) = &self.probe {
+            return targets
+                .try_for_each(|target| probe.parse_target(target).map(drop).map_err(ValidationError));
+        }
         match targets.find(|target| target.contains('/')) {
-            Some(target) if self.relabel_configs.is_empty() => {
+            Some(target) => {
                 // Both the user information and the query can hold credentials.
                 let redacted = redact_url(target);
                 let url = redacted.split('?').next().unwrap_or_default();
                 let problem = format!("contains {url:?}; write HOST:PORT, and set scheme and metrics_path");
                 Err(ValidationError::new("static_configs", &problem))
             }
-            _ => Ok(()),
+            None => Ok(()),
         }
     }
 
@@ -235,6 +248,7 @@ impl JobConfig {
             label_limit: limit(self.label_limit, global.label_limit),
             label_name_length_limit: limit(self.label_name_length_limit, global.label_name_length_limit),
             label_value_length_limit: limit(self.label_value_length_limit, global.label_value_length_limit),
+            probe: self.probe.take(),
         })
     }
 }

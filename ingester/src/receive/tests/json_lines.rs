@@ -22,6 +22,18 @@ async fn streams_gzip_body_and_numbers_lines_across_batches() {
 }
 
 #[tokio::test]
+async fn removes_the_replica_label_only_from_series_of_an_ha_cluster() {
+    for (query, expected) in [("&extra_label=cluster%3Deu", None), ("", Some("b"))] {
+        let setup = setup(Config { ha_replica_label: "replica".to_owned(), ..Config::default() });
+        let path = format!("{PATH}?extra_label=replica%3Db{query}");
+        assert_eq!(post(&setup, &path, &[], LINE).await.status, StatusCode::NO_CONTENT);
+
+        let series = setup.batch().series.remove(0);
+        assert_eq!((series.labels.get("replica"), series.samples.len()), (expected, 2));
+    }
+}
+
+#[tokio::test]
 async fn rejects_truncated_gzip_and_oversized_lines() {
     let setup = setup(Config::default());
     let mut truncated = gzip(LINE.as_bytes());

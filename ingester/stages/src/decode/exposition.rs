@@ -12,7 +12,7 @@ mod series_text;
 
 use tricord_model::{Exemplar, MetricMetadata, SampleValue};
 
-pub use series_text::{normalize_bucket_bound, parse_series};
+pub use series_text::{normalize_bucket_bound, normalize_buckets, parse_series};
 pub use tricord_ingest_types::{ExpositionFormat, ExpositionOptions};
 
 /// A sample in a scrape response.

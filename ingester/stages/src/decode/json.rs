@@ -140,6 +140,11 @@ impl<'a> JsonReader<'a> {
         Self { text: text.strip_prefix('\u{feff}').unwrap_or(text), offset: 0 }
     }
 
+    /// Returns the length of the text that has not been read.
+    pub(crate) fn remaining_bytes(&self) -> usize {
+        self.text.len() - self.offset
+    }
+
     fn syntax_error<T>(&self, message: &'static str) -> Result<T, JsonError> {
         Err(JsonError { message, offset: self.offset })
     }

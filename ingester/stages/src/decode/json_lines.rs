@@ -3,7 +3,7 @@
 //!
 //! The format is not strict JSON, because `vmctl` writes `NaN` and `+Inf` without quotes.
 
-use tricord_model::{Sample, SeriesBatch};
+use tricord_model::{STALE_NAN, Sample, SeriesBatch};
 
 use super::json::{JsonError, JsonReader, JsonToken};
 use super::labels::{build_series_labels, override_labels};
@@ -12,7 +12,7 @@ use super::text::line::parse_timestamp;
 use super::{DecodeBudget, DecodedRequest};
 use crate::error::Error;
 
-/// Parses one line. The samples keep their order, and `null` becomes NaN.
+/// Parses one line. The samples keep their order, and `null` is a staleness marker, as in VictoriaMetrics.
 ///
 /// # Errors
 /// A human-readable reason if the line is invalid or has no samples.
@@ -136,7 +136,7 @@ fn parse_samples(timestamps: &str, values: &str) -> Result<Vec<Sample>, String> 
     for (timestamp, value) in timestamps.split(',').zip(values.split(',')) {
         let value = value.trim_ascii();
         let value = match value.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')).unwrap_or(value) {
-            "null" => f64::NAN,
+            "null" => STALE_NAN,
             text => parse_value(text)?,
         };
         samples.push(Sample::float(parse_timestamp(timestamp.trim_ascii(), false)?, value));
@@ -146,7 +146,7 @@ fn parse_samples(timestamps: &str, values: &str) -> Result<Vec<Sample>, String> 
 
 #[cfg(test)]
 mod tests {
-    use tricord_model::{Labels, SampleValue};
+    use tricord_model::{Labels, SampleValue, is_stale};
 
     use super::*;
 
@@ -157,11 +157,12 @@ mod tests {
         let series = parse_line(line).unwrap();
         assert_eq!(series.labels, Labels::from_pairs([("__name__", "up"), ("b", "\"]é")]));
         let format = |sample: &Sample| match sample.value {
+            SampleValue::Float(value) if is_stale(value) => format!("{}=stale", sample.t_ms),
             SampleValue::Float(value) => format!("{}={value}", sample.t_ms),
             SampleValue::Histogram(_) => panic!("expected a float"),
         };
         let samples: Vec<String> = series.samples.iter().map(format).collect();
-        assert_eq!(samples.join(" "), "7=1500000 6=NaN 5=NaN 4=inf 3=-inf 2=inf -1=-inf");
+        assert_eq!(samples.join(" "), "7=1500000 6=stale 5=NaN 4=inf 3=-inf 2=inf -1=-inf");
     }
 
     #[test]

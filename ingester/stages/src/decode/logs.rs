@@ -5,7 +5,7 @@
 //! record a `detected_level` field, following the conventions that Grafana's log views expect.
 
 pub mod bulk;
-pub(crate) mod document;
+mod document;
 mod document_decoder;
 mod field_mapping;
 mod fields;
@@ -23,6 +23,7 @@ use super::labels::truncate_for_message;
 use super::{DecodeBudget, Rejections};
 use crate::error::Error;
 
+pub(crate) use fields::append_key;
 pub use fields::{FieldText, RecordFields, push_name};
 pub(crate) use tricord_ingest_types::is_valid_label_name;
 
@@ -98,7 +99,7 @@ fn sort_and_dedup<'a>(pairs: &mut LabelPairs<'a>, mut on_displaced: impl FnMut((
 
 /// Sorts fields by name and makes the names unique without losing a value. The last value keeps the name;
 /// earlier values become `name_dup1`, `name_dup2` and so on. `duplicate_names` stores the new names.
-fn sort_fields<'a>(pairs: &mut LabelPairs<'a>, duplicate_names: &'a mut Vec<String>) {
+pub(crate) fn sort_fields<'a>(pairs: &mut LabelPairs<'a>, duplicate_names: &'a mut Vec<String>) {
     let mut displaced: LabelPairs<'a> = Vec::new();
     sort_and_dedup(pairs, |pair| displaced.push(pair));
     if displaced.is_empty() {
@@ -186,15 +187,30 @@ impl<'a> LogStream<'a> {
     }
 }
 
+/// A log record as the client sent it, before any rule changed it.
+#[derive(Clone, Copy, Debug)]
+pub struct SentRecord<'a> {
+    pub(crate) stream: &'a [(&'a str, &'a str)],
+    pub(crate) row: &'a LogRow<'a>,
+}
+
 /// Receives log records one at a time from a decoder.
 pub trait RecordSink {
     /// Adds a record and returns whether it was accepted. The `stream` labels are sorted by name and have no
     /// empty values.
     fn push_record(&mut self, stream: &[(&str, &str)], row: &LogRow<'_>) -> bool;
 
-    /// Like [`RecordSink::push_record`], for a record whose line is a JSON document that holds the record's
-    /// fields.
-    fn push_document(&mut self, stream: &[(&str, &str)], row: &LogRow<'_>) -> bool {
+    /// Announces that `text`, a string in the following records, is the base64 encoding of bytes that were sent.
+    fn mark_base64(&mut self, _text: &str) {}
+
+    /// Announces that `name`, in the following records, is `outer_bytes` of an outer name and the sanitized `key`.
+    fn mark_key(&mut self, _name: &str, _outer_bytes: usize, _key: &str) {}
+
+    /// Removes secrets from the reason for a rejection, which can quote the input and which the usage API shows.
+    fn mask_reason(&mut self, _reason: &mut String) {}
+
+    /// Like [`RecordSink::push_record`], for a record that rules changed. The original must not be stored.
+    fn push_changed(&mut self, stream: &[(&str, &str)], row: &LogRow<'_>, _sent: SentRecord<'_>) -> bool {
         self.push_record(stream, row)
     }
 
@@ -283,13 +299,19 @@ impl<'s> RecordCollector<'s> {
         let metadata = [index.unwrap_or_default(), (LEVEL_FIELD, level)];
         let row = LogRow { time_ns, line, metadata: &metadata[usize::from(index.is_none())..] };
         self.charge_record(stream, &row)?;
-        Ok(self.sink.push_document(&stream.labels, &row))
+        Ok(self.sink.push_record(&stream.labels, &row))
     }
 
     /// Charges for the text in the buffer of `fields`, even if it is never stored. Returns false if the
-    /// fields exceed their memory limit.
+    /// fields exceed their memory limit. Also announces their base64 strings and original keys to the sink.
     fn charge_fields(&mut self, fields: &RecordFields<'_>) -> Result<bool, Error> {
         self.budget.charge(fields.generated_bytes() / FIELD_COST_DIVISOR)?;
+        for text in &fields.base64 {
+            self.sink.mark_base64(fields.get(*text));
+        }
+        for original in &fields.original_keys {
+            self.sink.mark_key(fields.get(original.name), original.outer_bytes, fields.get(original.key));
+        }
         Ok(!fields.is_oversized())
     }
 
@@ -308,6 +330,9 @@ impl<'s> RecordCollector<'s> {
 
     /// Counts `records` permanently rejected records.
     pub(crate) fn reject(&mut self, records: u64, reason: impl Into<String>) {
+        let mut reason: String = reason.into();
+        self.sink.mask_reason(&mut reason);
+
         self.rejected.records += records;
         self.rejected.add_reason(reason);
     }

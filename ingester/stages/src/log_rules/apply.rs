@@ -5,13 +5,13 @@ use std::sync::Arc;
 use prometheus_client::metrics::counter::Counter;
 use tricord_model::{LogRow, Tenant};
 
-use super::mask::{HashKey, RegexMask};
+use super::mask::{HashKey, MaskState, Masker, RegexMask};
 use super::matching::RecordMatcher;
 use super::relabel::RelabelAction;
+use super::retry_key::RetryKey;
 use super::sample::RecordSampler;
 use super::{LogRules, file};
-use crate::decode::DecodeBudget;
-use crate::decode::logs::RecordSink;
+use crate::decode::logs::{RecordSink, SentRecord};
 use crate::outcome::Rejections;
 
 /// A rule, shared by all requests.
@@ -28,7 +28,7 @@ pub(super) struct CompiledRule {
 pub(super) enum RuleAction {
     Drop,
     Keep(RecordSampler),
-    Mask(RegexMask),
+    Mask(Box<RegexMask>),
     Relabel(RelabelAction),
 }
 
@@ -55,11 +55,15 @@ impl CompiledRule {
 }
 
 impl RuleAction {
+    pub(super) fn drops_records(&self) -> bool {
+        matches!(self, Self::Drop | Self::Keep(_))
+    }
+
     fn new(config: file::ActionConfig, rule: &str, key: Option<&HashKey>) -> Result<Self, String> {
         Ok(match config {
             file::ActionConfig::Drop => Self::Drop,
             file::ActionConfig::Keep(ratio) => Self::Keep(RecordSampler::new(ratio, rule)?),
-            file::ActionConfig::Mask(mask) => Self::Mask(RegexMask::new(mask, key)?),
+            file::ActionConfig::Mask(mask) => Self::Mask(Box::new(RegexMask::new(mask, key)?)),
             file::ActionConfig::SetLabels(labels) => Self::Relabel(RelabelAction::set(labels)?),
             file::ActionConfig::RenameLabels(names) => Self::Relabel(RelabelAction::rename(names)?),
             file::ActionConfig::DropLabels(names) => {
@@ -84,7 +88,8 @@ impl RuleStep {
             name: config.name,
             records: Counter::default(),
         };
-        let matcher = config.query.as_deref().map(RecordMatcher::new).transpose()?;
+        let new_matcher = |query: &str| RecordMatcher::new(query, rule.action.drops_records());
+        let matcher = config.query.as_deref().map(new_matcher).transpose()?;
         Ok(Self { rule: Arc::new(rule), matcher, is_active: false })
     }
 }
@@ -99,11 +104,13 @@ pub(crate) struct RuleSink<'s> {
 /// The sink that follows the rules, and the state that all rules share during a request.
 struct DownstreamSink<'s> {
     sink: &'s mut dyn RecordSink,
-    /// Limits the bytes that rules generate, because a replacement can be longer than the original value.
-    budget: DecodeBudget,
+    masks: MaskState,
     rejected: Rejections,
-    /// Whether the current record came from [`RecordSink::push_document`].
-    is_document: bool,
+    /// Set if an active rule can change records.
+    sampling_key: Option<RetryKey>,
+    /// Number of records received, and of those that were forwarded unchanged.
+    received: u64,
+    unchanged: u64,
 }
 
 impl<'s> RuleSink<'s> {
@@ -122,11 +129,31 @@ impl<'s> RuleSink<'s> {
         }
         let downstream = DownstreamSink {
             sink,
-            budget: DecodeBudget::new(limit),
+            masks: MaskState::new(limit),
             rejected: Rejections::default(),
-            is_document: false,
+            sampling_key: None,
+            received: 0,
+            unchanged: 0,
         };
         Self { rules, steps, downstream }
+    }
+
+    /// Makes sampling depend on `key` if an active rule can change records.
+    pub(crate) fn set_retry_key(&mut self, key: RetryKey) {
+        let can_change = |step: &RuleStep| {
+            step.is_active && !matches!(step.rule.action, RuleAction::Drop | RuleAction::Keep(_))
+        };
+        self.downstream.sampling_key = self.steps.iter().any(can_change).then_some(key);
+    }
+
+    /// Returns whether all records were forwarded as they were sent.
+    pub(crate) fn is_request_unchanged(&self) -> bool {
+        self.downstream.unchanged == self.downstream.received
+    }
+
+    fn apply(&mut self, stream: &[(&str, &str)], row: &LogRow<'_>) -> bool {
+        self.downstream.received += 1;
+        apply_rules(&mut self.steps, stream, row, SentRecord { stream, row }, &mut self.downstream)
     }
 
     /// Returns the rejections since the previous call.
@@ -143,13 +170,31 @@ impl Drop for RuleSink<'_> {
 
 impl RecordSink for RuleSink<'_> {
     fn push_record(&mut self, stream: &[(&str, &str)], row: &LogRow<'_>) -> bool {
-        self.downstream.is_document = false;
-        apply_rules(&mut self.steps, stream, row, &mut self.downstream)
+        self.apply(stream, row)
     }
 
-    fn push_document(&mut self, stream: &[(&str, &str)], row: &LogRow<'_>) -> bool {
-        self.downstream.is_document = true;
-        apply_rules(&mut self.steps, stream, row, &mut self.downstream)
+    fn mark_base64(&mut self, text: &str) {
+        self.downstream.masks.mark_base64(text);
+    }
+
+    fn mark_key(&mut self, name: &str, outer_bytes: usize, key: &str) {
+        let may_mask = |step: &RuleStep| {
+            step.is_active && matches!(&step.rule.action, RuleAction::Mask(mask) if mask.may_mask_key(key))
+        };
+        if self.steps.iter().any(may_mask) {
+            self.downstream.masks.mark_key(name, outer_bytes, key);
+        }
+    }
+
+    fn mask_reason(&mut self, reason: &mut String) {
+        for step in self.steps.iter().filter(|step| step.is_active) {
+            let RuleAction::Mask(mask) = &step.rule.action else { continue };
+            match Masker::new(mask, &mut self.downstream.masks).mask_unnamed(reason) {
+                Ok(Some(masked)) => *reason = masked,
+                Ok(None) => {}
+                Err(error) => *reason = error.to_string(),
+            }
+        }
     }
 
     fn buffered_bytes(&self) -> usize {
@@ -165,6 +210,7 @@ fn apply_rules(
     mut steps: &mut [RuleStep],
     stream: &[(&str, &str)],
     row: &LogRow<'_>,
+    sent: SentRecord<'_>,
     downstream: &mut DownstreamSink<'_>,
 ) -> bool {
     while let Some((step, remaining)) = std::mem::take(&mut steps).split_first_mut() {
@@ -175,14 +221,15 @@ fn apply_rules(
 
         let CompiledRule { action, records, .. } = &*step.rule;
         match action {
-            RuleAction::Keep(sampler) if sampler.should_keep(stream, row) => {}
+            RuleAction::Keep(sampler) if sampler.should_keep(sent, downstream.sampling_key) => {}
             RuleAction::Drop | RuleAction::Keep(_) => {
                 records.inc();
                 // The client sees a dropped record as accepted.
                 return true;
             }
+            RuleAction::Mask(mask) if !mask.has_signal(file::MaskSignal::Logs) => {}
             RuleAction::Mask(mask) => {
-                let masked = match mask.apply(stream, row, downstream.is_document, &mut downstream.budget) {
+                let masked = match Masker::new(mask, &mut downstream.masks).mask_record(stream, row) {
                     Ok(masked) if masked.is_empty() => continue,
                     Ok(masked) => masked,
                     Err(error) => {
@@ -193,18 +240,24 @@ fn apply_rules(
                 };
 
                 records.inc();
-                let metadata = masked.metadata(row.metadata);
+                let mut duplicate_names = Vec::new();
+                let metadata = masked.metadata(row.metadata, &mut duplicate_names);
                 let row = LogRow { line: masked.line(row.line), metadata: &metadata, time_ns: row.time_ns };
-                return apply_rules(steps, &masked.stream(stream), &row, downstream);
+                return apply_rules(steps, &masked.stream(stream), &row, sent, downstream);
             }
             RuleAction::Relabel(relabel) => {
                 let Some(changed) = relabel.apply(stream, row.metadata) else { continue };
                 records.inc();
                 let row = LogRow { metadata: &changed.metadata, ..*row };
-                return apply_rules(steps, &changed.stream, &row, downstream);
+                return apply_rules(steps, &changed.stream, &row, sent, downstream);
             }
         }
     }
 
+    // A rule that changes a record passes on a copy.
+    if !std::ptr::eq(row, sent.row) || !std::ptr::eq(stream, sent.stream) {
+        return downstream.sink.push_changed(stream, row, sent);
+    }
+    downstream.unchanged += 1;
     downstream.sink.push_record(stream, row)
 }

@@ -55,15 +55,33 @@ pub(super) enum ActionConfig {
 #[serde(deny_unknown_fields)]
 pub(super) struct MaskConfig {
     pub(super) find: String,
-    #[serde(default = "default_targets", rename = "in")]
-    pub(super) targets: Vec<String>,
+    #[serde(rename = "in")]
+    pub(super) targets: Option<Vec<String>>,
+    #[serde(default = "default_signals")]
+    pub(super) signals: Vec<MaskSignal>,
     pub(super) replace: Option<String>,
     #[serde(default)]
     pub(super) hash: bool,
 }
 
-fn default_targets() -> Vec<String> {
-    vec![super::mask::LINE_TARGET.to_owned()]
+/// The kinds of data that a mask can apply to.
+#[derive(Clone, Copy, Debug, Deserialize, PartialEq, Eq)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum MaskSignal {
+    Logs,
+    Spans,
+    Exemplars,
+}
+
+fn default_signals() -> Vec<MaskSignal> {
+    vec![MaskSignal::Logs]
+}
+
+impl MaskConfig {
+    /// Returns whether the mask applies to spans or exemplars.
+    pub(super) fn is_beyond_logs(&self) -> bool {
+        self.signals.iter().any(|signal| *signal != MaskSignal::Logs)
+    }
 }
 
 impl RuleFile {
@@ -107,5 +125,8 @@ pub(super) fn describe_rule(index: usize, value: &Value) -> String {
 
 pub(super) fn parse_rule(value: Value) -> Result<RuleConfig, String> {
     let rule: RuleConfig = serde_json::from_value(value).map_err(|error| error.to_string())?;
+    if rule.query.is_some() && matches!(&rule.action, ActionConfig::Mask(mask) if mask.is_beyond_logs()) {
+        return Err("match selects only log records; use a separate rule for spans and exemplars".to_owned());
+    }
     if rule.name.is_empty() { Err("name must not be empty".to_owned()) } else { Ok(rule) }
 }

@@ -1,4 +1,14 @@
-//! The `mask` action: removes, replaces or hashes regex matches in a record's line or fields.
+//! The `mask` action: removes, replaces or hashes regex matches.
+//!
+//! A mask works on values. `record` and `otlp` visit the fields of log records, exemplars and spans, and `value`
+//! visits the strings inside a field that holds JSON. At each level, a `prefilter` first searches the undecoded
+//! bytes, so that only the few values that can match are decoded.
+
+mod key;
+mod otlp;
+mod prefilter;
+mod record;
+mod value;
 
 use std::cmp::Reverse;
 
@@ -9,18 +19,21 @@ use regex_automata::util::captures::Captures;
 use regex_automata::util::interpolate;
 use regex_automata::util::primitives::PatternID;
 use sha2::Sha256;
-use tricord_model::{LogRow, compile_search};
+use tricord_model::{compile_search, parse_search};
 
-use super::file;
+use self::prefilter::Prefilter;
+use self::value::Coverage;
+use super::file::{self, MaskSignal};
 use super::relabel::check_names;
 use crate::decode::DecodeBudget;
-use crate::decode::logs::document::edit_fields;
-use crate::decode::logs::{LabelPairs, SERVICE_NAME, ensure_service_name, is_field_or_duplicate};
+use crate::decode::logs::{append_key, is_field_or_duplicate};
 use crate::error::Error;
 
+pub(crate) use value::{MaskState, Masker, is_identifier};
+
 /// The entry of a mask's `in` list that selects the log line.
-pub(super) const LINE_TARGET: &str = "line";
-/// The entry of a mask's `in` list that selects the log line and all fields.
+const LINE_TARGET: &str = "line";
+/// The entry of a mask's `in` list that adds the stream labels to the default scope.
 const ALL_TARGETS: &str = "*";
 /// Shorter keys can be found by brute force.
 const MIN_KEY_BYTES: usize = 16;
@@ -61,30 +74,26 @@ enum Replacement {
 
 /// A compiled `mask` action.
 #[derive(Clone, Debug)]
-pub(super) struct RegexMask {
+pub(crate) struct RegexMask {
     regex: Regex,
+    prefilter: Prefilter,
+    /// Whether the pattern mentions a quote, so that it may be written for JSON text instead of for a value.
+    has_json_syntax: bool,
     replacement: Replacement,
-    in_line: bool,
-    in_all_fields: bool,
-    /// Names of the labels and metadata fields to mask.
-    fields: Vec<String>,
+    signals: Vec<MaskSignal>,
+    /// How the mask applies to the line, and to the metadata and stream labels that it does not name.
+    line_coverage: Coverage,
+    metadata_coverage: Coverage,
+    label_coverage: Coverage,
+    /// The names of the fields to mask, each with a filter for its keys.
+    fields: Vec<(String, Prefilter)>,
 }
-
-/// Identifies a value in a record: the line, or a label or metadata field by index.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum FieldRef {
-    Line,
-    Label(usize),
-    Metadata(usize),
-}
-
-/// The values of a record that a mask changed.
-#[derive(Debug, Default)]
-pub(super) struct MaskedFields(Vec<(FieldRef, String)>);
 
 impl RegexMask {
     pub(super) fn new(config: file::MaskConfig, key: Option<&HashKey>) -> Result<Self, String> {
         let regex = compile_search(&config.find).map_err(|error| format!("find: {error}"))?;
+        let pattern = parse_search(&config.find).map_err(|error| format!("find: {error}"))?;
+        let is_beyond_logs = config.is_beyond_logs();
         let replacement = match (config.replace, config.hash) {
             (Some(_), true) => return Err("replace and hash are mutually exclusive".to_owned()),
             (Some(template), false) => {
@@ -94,107 +103,67 @@ impl RegexMask {
             (None, false) => Replacement::Remove,
         };
 
-        let in_all_fields = config.targets.iter().any(|target| target == ALL_TARGETS);
-        let is_field = |target: &String| target != LINE_TARGET && target != ALL_TARGETS;
-        let in_line = in_all_fields || config.targets.iter().any(|target| target == LINE_TARGET);
-        let fields: Vec<String> = config.targets.into_iter().filter(is_field).collect();
-        check_names(&fields)?;
-        if !in_line && fields.is_empty() {
+        let is_default_scope = config.targets.is_none();
+        let mut names = config.targets.unwrap_or_default();
+        let in_labels = names.iter().any(|name| name == ALL_TARGETS);
+        let in_metadata = is_default_scope || in_labels;
+        let in_line = in_metadata || names.iter().any(|name| name == LINE_TARGET);
+        names.retain(|name| name != LINE_TARGET && name != ALL_TARGETS);
+
+        check_names(&names)?;
+        if !in_line && names.is_empty() {
             return Err("in: list is empty; specify `line`, field names, or \"*\" for all".to_owned());
         }
+        if config.signals.is_empty() {
+            return Err("signals: list is empty; specify `logs`, `spans` or `exemplars`".to_owned());
+        }
+        if !in_metadata && names.is_empty() && is_beyond_logs {
+            return Err("in: spans and exemplars have no line; name their fields, or remove `in`".to_owned());
+        }
 
-        Ok(Self { regex, replacement, in_line, in_all_fields, fields })
+        let coverage = |is_covered: bool| if is_covered { Coverage::Implicit } else { Coverage::Uncovered };
+        Ok(Self {
+            regex,
+            prefilter: Prefilter::new(&pattern),
+            has_json_syntax: ["\"", r"\x22", r"\W"].into_iter().any(|quote| config.find.contains(quote)),
+            replacement,
+            signals: config.signals,
+            line_coverage: coverage(in_line),
+            metadata_coverage: coverage(in_metadata),
+            label_coverage: coverage(in_labels),
+            fields: names.iter().map(|name| (name.clone(), Prefilter::for_field(name))).collect(),
+        })
     }
 
-    fn covers_field(&self, field: &str) -> bool {
-        self.in_all_fields || self.fields.iter().any(|name| is_field_or_duplicate(field, name))
+    pub(super) fn has_signal(&self, signal: MaskSignal) -> bool {
+        self.signals.contains(&signal)
     }
 
-    /// Returns the values that the mask changes. If `is_document` is set, the line holds the record's fields
-    /// as JSON.
-    ///
-    /// # Errors
-    /// [`Error::TooLarge`] if the decode budget is exhausted.
-    pub(super) fn apply(
-        &self,
-        stream: &[(&str, &str)],
-        row: &LogRow<'_>,
-        is_document: bool,
-        budget: &mut DecodeBudget,
-    ) -> Result<MaskedFields, Error> {
-        let mut masked = Vec::new();
-        if self.in_line
-            && let Some(text) = self.mask_value(row.line, budget)?
-        {
-            masked.push((FieldRef::Line, text));
-        } else if is_document && let Some(text) = self.mask_document(row.line, None, budget)? {
-            // Fields inside the document are masked only if the mask did not already change the line, so that
-            // no value is hashed twice.
-            masked.push((FieldRef::Line, text));
-        }
-
-        for (index, (name, value)) in row.metadata.iter().enumerate() {
-            let text = if self.covers_field(name) {
-                self.mask_value(value, budget)?
-            } else if value.starts_with(['[', '{']) && self.fields.iter().any(|field| field.starts_with(name))
-            {
-                // Arrays and deeply nested objects are stored as JSON, which can contain the selected fields.
-                self.mask_document(value, Some(name), budget)?
-            } else {
-                None
-            };
-            masked.extend(text.map(|text| (FieldRef::Metadata(index), text)));
-        }
-
-        for (index, (name, value)) in
-            stream.iter().enumerate().filter(|(_, (name, _))| self.covers_field(name))
-        {
-            let Some(text) = self.mask_value(value, budget)? else { continue };
-            // `service_name` may have been copied from this label, in which case it must be masked too.
-            let service_index = stream.iter().position(|pair| *pair == (SERVICE_NAME, value));
-            if let Some(service_index) =
-                service_index.filter(|_| *name != SERVICE_NAME && !self.covers_field(SERVICE_NAME))
-            {
-                masked.push((FieldRef::Label(service_index), text.clone()));
-            }
-            masked.push((FieldRef::Label(index), text));
-        }
-
-        Ok(MaskedFields(masked))
+    fn has_field(&self, field: &str) -> bool {
+        self.fields.iter().any(|(name, _)| is_field_or_duplicate(field, name))
     }
 
-    /// Masks the selected fields inside a JSON document, or inside the JSON value of field `outer`. Returns
-    /// `None` if nothing matches.
-    fn mask_document(
-        &self,
-        document: &str,
-        outer: Option<&str>,
-        budget: &mut DecodeBudget,
-    ) -> Result<Option<String>, Error> {
-        if !self.in_all_fields && self.fields.is_empty() {
-            return Ok(None);
-        }
+    /// Returns whether `key` can be a part of a named field other than its first, as `email` is of `user_email`.
+    fn has_nested_key(&self, key: &str) -> bool {
+        let mut part = String::new();
+        append_key(key, true, &mut part);
 
-        let mut failure = None;
-        let edited = edit_fields(document, outer, &mut |name, value| {
-            if !self.covers_field(name) {
-                return None;
-            }
-            self.mask_value(value, budget).map_err(|error| failure = Some(error)).ok().flatten()
-        });
-        if let Some(error) = failure {
-            return Err(error);
-        }
-
-        // An earlier mask can break the JSON syntax. The unparsed rest may contain a selected field, so it is
-        // masked too.
-        let rest = self.mask_value(edited.unparsed, budget)?;
-        let is_changed = edited.is_changed || rest.is_some();
-        Ok(is_changed.then(|| edited.text + rest.as_deref().unwrap_or(edited.unparsed)))
+        let is_part_end = |rest: &str| rest.is_empty() || rest.starts_with('_');
+        self.fields.iter().any(|(name, _)| name.split(part.as_str()).skip(1).any(is_part_end))
     }
 
-    /// Returns the masked value, or `None` if the regex does not match.
-    fn mask_value(&self, text: &str, budget: &mut DecodeBudget) -> Result<Option<String>, Error> {
+    /// Returns how the mask applies to a top-level field, which is `unnamed` unless the mask names it.
+    fn coverage(&self, field: &str, unnamed: Coverage) -> Coverage {
+        if self.has_field(field) { Coverage::Named } else { unnamed }
+    }
+
+    /// Returns whether JSON or an OTLP message may have the key of a field that the mask names.
+    fn may_contain_field(&self, bytes: &[u8]) -> bool {
+        self.fields.iter().any(|(_, filter)| filter.is_found(bytes) || filter.may_be_escaped(bytes))
+    }
+
+    /// Masks plain text. Returns `None` if the regex does not match.
+    fn mask_text(&self, text: &str, budget: &mut DecodeBudget) -> Result<Option<String>, Error> {
         if !self.regex.is_match(text) {
             return Ok(None);
         }
@@ -277,44 +246,5 @@ fn count_group_refs(regex: &Regex, template: &str) -> Result<usize, String> {
              for a dollar sign"
         )),
         None => Ok(count),
-    }
-}
-
-impl MaskedFields {
-    pub(super) fn is_empty(&self) -> bool {
-        self.0.is_empty()
-    }
-
-    /// Returns the masked line, or `line` if it is unchanged.
-    pub(super) fn line<'a>(&'a self, line: &'a str) -> &'a str {
-        self.0.iter().find(|(field_ref, _)| *field_ref == FieldRef::Line).map_or(line, |(_, text)| text)
-    }
-
-    /// Returns `stream` with the masked values substituted.
-    pub(super) fn stream<'a>(&'a self, stream: &[(&'a str, &'a str)]) -> LabelPairs<'a> {
-        let mut stream = self.fields(stream, FieldRef::Label);
-        ensure_service_name(&mut stream);
-        stream
-    }
-
-    /// Returns `metadata` with the masked values substituted.
-    pub(super) fn metadata<'a>(&'a self, metadata: &[(&'a str, &'a str)]) -> LabelPairs<'a> {
-        self.fields(metadata, FieldRef::Metadata)
-    }
-
-    /// Returns `fields` with the masked values substituted. Fields with an empty value are removed.
-    fn fields<'a>(
-        &'a self,
-        fields: &[(&'a str, &'a str)],
-        field_ref: fn(usize) -> FieldRef,
-    ) -> LabelPairs<'a> {
-        let mut fields = fields.to_vec();
-        for (index, field) in fields.iter_mut().enumerate() {
-            if let Some((_, text)) = self.0.iter().find(|(masked_ref, _)| *masked_ref == field_ref(index)) {
-                field.1 = text;
-            }
-        }
-        fields.retain(|(_, value)| !value.is_empty());
-        fields
     }
 }

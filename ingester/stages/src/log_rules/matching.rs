@@ -1,10 +1,11 @@
 //! Selects the records that a rule applies to, using a LogQL log query.
 
 use tricord_logql::ast::Expr;
+use tricord_logql::certain;
 use tricord_logql::pipeline::{Pipeline, PipelineInput, RequiredLabels};
 use tricord_model::{Labels, LogRow, Matcher};
 
-/// A compiled log query. A record matches if the query would return it.
+/// A compiled log query.
 #[derive(Clone, Debug)]
 pub(super) struct RecordMatcher {
     selector: Vec<Matcher>,
@@ -18,7 +19,9 @@ pub(super) struct RecordMatcher {
 }
 
 impl RecordMatcher {
-    pub(super) fn new(query: &str) -> Result<Self, String> {
+    /// Compiles a rule's query. A rule that drops records acts only on [`certain`] matches. For any other rule, a record
+    /// matches if the query would return it, so that a mask also applies in doubt.
+    pub(super) fn new(query: &str, drops_records: bool) -> Result<Self, String> {
         let to_message = |error: tricord_logql::ParseError| format!("match: {error}");
         let Expr::Log(log) = tricord_logql::parse(query).map_err(to_message)? else {
             return Err(
@@ -26,6 +29,9 @@ impl RecordMatcher {
                     .to_owned(),
             );
         };
+        certain::check_labels(&log).map_err(to_message)?;
+        let log = if drops_records { certain::restrict(&log).map_err(to_message)? } else { log };
+
         let pipeline = Pipeline::new(&log, None, &RequiredLabels::Only(Vec::new()), 0).map_err(to_message)?;
         Ok(Self {
             pipeline: (!log.stages.is_empty()).then_some(pipeline),

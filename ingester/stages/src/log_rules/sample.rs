@@ -1,8 +1,10 @@
-//! The `keep` action, which samples records. The decision depends on a hash of the record, so a retried batch
-//! keeps the same records.
+//! The `keep` action, which samples records. The decision depends on a hash of the record as it was sent, so
+//! a retried batch keeps the same records, and records that a mask makes equal are sampled independently.
 
-use tricord_model::LogRow;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
+
+use super::retry_key::RetryKey;
+use crate::decode::logs::SentRecord;
 
 /// Keeps a fixed fraction of records.
 #[derive(Clone, Copy, Debug)]
@@ -24,9 +26,13 @@ impl RecordSampler {
         })
     }
 
-    pub(super) fn should_keep(&self, stream: &[(&str, &str)], row: &LogRow<'_>) -> bool {
+    /// If rules remove values, `key` must be set, because each kept record would otherwise rule out guesses.
+    pub(super) fn should_keep(&self, sent: SentRecord<'_>, key: Option<RetryKey>) -> bool {
+        let SentRecord { stream, row } = sent;
         let start = xxh3_64_with_seed(row.line.as_bytes(), self.seed ^ row.time_ns as u64);
         let values = stream.iter().chain(row.metadata).map(|(_, value)| value.as_bytes());
-        values.fold(start, |hash, value| xxh3_64_with_seed(value, hash)) <= self.max_hash
+        let hash = values.fold(start, |hash, value| xxh3_64_with_seed(value, hash));
+
+        key.map_or(hash, |key| key.conceal(u128::from(hash)) as u64) <= self.max_hash
     }
 }

@@ -1,5 +1,7 @@
 //! Tests of log rules on records from the real decoders.
 
+mod masks;
+
 use serde_json::json;
 
 use super::*;
@@ -74,6 +76,21 @@ rules:
     check(&rules, r#"{"ms":500}"#, Some([slow, r#"{"ms":500}"#, METADATA]));
     let counts: Vec<_> = rules.counts().collect();
     assert_eq!(counts, [("health", 2), ("debug", 2), ("slow", 2), ("others", 2), ("elsewhere", 0)]);
+}
+
+#[test]
+fn doubtful_match_masks_a_record_but_does_not_drop_it() {
+    let with_match =
+        |query: &str, action: &str| format!("rules: [{{name: a, match: '{query}', action: {action}}}]");
+    let fast = r#"{app="shop"} | logfmt | took < 100ms"#;
+    for action in ["drop", "{keep: 0}"] {
+        check(&rules(&with_match(fast, action)), "took=5ms", None);
+        check(&rules(&with_match(fast, action)), "took=long", Some([STREAM, "took=long", METADATA]));
+    }
+    check(&rules(&with_match(fast, "{mask: {find: long}}")), "took=long", Some([STREAM, "took=", METADATA]));
+
+    let error = LogRules::new(&with_match(r#"{app="shop", tag_tier!="gold"}"#, "drop"), None).unwrap_err();
+    assert!(error.to_string().contains("tag_tier"), "{error}");
 }
 
 #[test]
@@ -166,8 +183,8 @@ fn field_masks_apply_inside_documents_without_a_message() {
     check(&replace, document, r#"{"user":{"mail":"Xb.example","pin":1234},"n":1}"#);
     check(&replace, r#"{"other": "a@b"}"#, r#"{"other": "a@b"}"#);
     let anchored = rule(r"{mask: {find: '^\d{4}$', in: ['*']}}");
-    check(&anchored, document, r#"{"user":{"mail":"a\u0040b.example"},"n":1}"#);
-    // The first rule removes a closing quote.
+    check(&anchored, document, r#"{"user":{"mail":"a\u0040b.example","pin":""},"n":1}"#);
+    // The first rule would remove a closing quote.
     let both = rules(
         r#"
 rules:
@@ -175,7 +192,7 @@ rules:
   - { name: second, action: { mask: { find: '\w+@\w+', in: [mail] } } }
 "#,
     );
-    check(&both, r#"{"url":"key=abc","mail":"a@b"}"#, r#"{"url":"key=,"mail":""}"#);
+    check(&both, r#"{"url":"key=abc","mail":"a@b"}"#, r#"{"url":"","mail":""}"#);
 }
 
 #[test]
@@ -237,7 +254,7 @@ fn documented_example_is_valid() {
     let page = include_str!("../../../../docs/send/processing.md");
     let (_, example) = page.split_once("```yaml\n# rules.yaml\n").unwrap();
     let (example, _) = example.split_once("```").unwrap();
-    assert_eq!(rules(example).counts().count(), 6);
+    assert_eq!(rules(example).counts().count(), 7);
     assert_eq!(LogRules::key_source(example).unwrap(), Some(KeySource::File("/etc/tricord/log-key".into())));
 }
 
@@ -261,6 +278,9 @@ fn errors_name_the_rule_and_reason() {
         ("{name: x, action: {mask: {find: a, replace: '$1'}}}", "no group \"1\""),
         ("{name: x, action: {mask: {find: a, hash: true}}}", "hash requires a key"),
         ("{name: x, action: {mask: {find: a, hash: true, replace: b}}}", "mutually exclusive"),
+        ("{name: x, action: {mask: {find: a, signals: []}}}", "signals: list is empty"),
+        ("{name: x, action: {mask: {find: a, in: [line], signals: [spans]}}}", "have no line"),
+        ("{name: x, match: '{a=\"b\"}', action: {mask: {find: a, signals: [spans]}}}", "only log records"),
         ("{name: x, action: {drop_labels: [k8s.pod.name]}}", "invalid field name \"k8s.pod.name\""),
         ("{name: x, action: {set_labels: {a: ''}}}", "\"a\" has an empty value"),
         ("{name: x, action: drop, action: {keep: 1}}", "invalid YAML: "),
@@ -304,7 +324,7 @@ fn rejects_record_when_replacements_exceed_decode_budget() {
 fn maximum_rule_count_does_not_overflow_the_stack() {
     let list = |count: usize| -> String {
         let rule =
-            |index| format!("  - {{name: r{index}, action: {{mask: {{find: '^.', replace: '${{0}}x'}}}}}}\n");
+            |index| format!("  - {{name: r{index}, action: {{mask: {{find: '^a', replace: '${{0}}x'}}}}}}\n");
         format!("rules:\n{}", (0..count).map(rule).collect::<String>())
     };
     let line = format!("a{}", "x".repeat(MAX_RULES));

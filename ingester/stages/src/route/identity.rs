@@ -3,8 +3,19 @@
 //! A shard detects a retry by the hash of one stream's records in one chunk, and drops these records. The
 //! content is not enough to identify a retry, because equal lines with equal timestamps are common in real
 //! logs. The ingester therefore salts the hash with a request ID. Data nodes treat the hash as opaque.
+//!
+//! Log rules must not make different records equal, so identities come from what the client sent. Shards store
+//! them, so any that depends on something that a rule removed is concealed with a [`RetryKey`].
 
-use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+#[cfg(test)]
+mod tests;
+
+use tricord_model::Labels;
+use tricord_model::codec::Writer;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed, xxh3_128};
+
+use crate::decode::logs::SentRecord;
+use crate::log_rules::RetryKey;
 
 /// How the log records of a request are identified.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -15,17 +26,19 @@ pub enum RecordIdentity {
     Content,
     /// Every record is stored, unless a request with this ID already delivered it.
     Request(u64),
+    /// Like [`RecordIdentity::Request`], with an ID that is an unkeyed hash of the request's content.
+    Body(u64),
 }
 
 impl RecordIdentity {
     /// Identifies a request by its uncompressed body, so that every ingester derives the same ID for a retry.
     pub fn from_body(body: &[u8]) -> Self {
-        Self::Request(xxh3_64(body))
+        Self::Body(xxh3_64(body))
     }
 
     /// Like [`RecordIdentity::from_body`], for a document whose ID is not part of the body.
     pub fn from_document(id: &str, body: &[u8]) -> Self {
-        Self::Request(xxh3_64_with_seed(body, xxh3_64(id.as_bytes())))
+        Self::Body(xxh3_64_with_seed(body, xxh3_64(id.as_bytes())))
     }
 
     /// Identifies Kafka messages by the position of the first one.
@@ -39,12 +52,32 @@ impl RecordIdentity {
         Self::Request(rand::random())
     }
 
+    /// Returns an identity that reveals nothing about the request's content without `key`.
+    pub(super) fn concealed(self, key: RetryKey) -> Self {
+        match self {
+            Self::Content | Self::Request(_) => self,
+            Self::Body(hash) => Self::Request(key.conceal(u128::from(hash)) as u64),
+        }
+    }
+
     /// Returns the salt for the stream hashes of a chunk. `chunk_index` counts the request's chunks for one
     /// shard, so that equal chunks of a large request are not mistaken for retries of each other.
     pub(super) fn salt(self, chunk_index: u64) -> Option<u64> {
         match self {
             Self::Content => None,
-            Self::Request(id) => Some(xxh3_64_with_seed(&chunk_index.to_le_bytes(), id)),
+            Self::Request(id) | Self::Body(id) => Some(xxh3_64_with_seed(&chunk_index.to_le_bytes(), id)),
         }
     }
+}
+
+/// Returns the hash that identifies a record that rules changed, under [`RecordIdentity::Content`].
+pub(super) fn hash_sent_record(sent: SentRecord<'_>, key: RetryKey, scratch: &mut Vec<u8>) -> u128 {
+    scratch.clear();
+    let out = &mut Writer::new(scratch);
+    out.raw(&sent.row.time_ns.to_le_bytes());
+    out.raw(&xxh3_128(sent.row.line.as_bytes()).to_le_bytes());
+    Labels::encode_pairs(sent.stream.iter().copied(), out);
+    Labels::encode_pairs(sent.row.metadata.iter().copied(), out);
+
+    key.conceal(xxh3_128(scratch))
 }

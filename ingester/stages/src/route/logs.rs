@@ -5,15 +5,16 @@ use tricord_model::codec::Writer;
 use tricord_model::{LogRow, LogsWriter, ShardId};
 use tricord_runtime::since_epoch;
 
+use super::identity::hash_sent_record;
 use super::stream_spreading::time_slice;
 use super::{RecordIdentity, ShardRouter};
 use crate::config::TenantLimits;
 use crate::decode::labels::truncate_for_message;
-use crate::decode::logs::{RecordCollector, RecordSink};
+use crate::decode::logs::{RecordCollector, RecordSink, SentRecord};
 use crate::decode::{DecodeBudget, SeriesSink};
 use crate::error::Error;
 use crate::limits::check_label_limits;
-use crate::log_rules::RuleSink;
+use crate::log_rules::{RetryKey, RuleSink};
 use crate::outcome::Rejections;
 
 /// A new chunk is started when a record would make the uncompressed size exceed this limit.
@@ -35,6 +36,8 @@ pub(super) struct ChunkBuilders {
     slice: i64,
     /// The index in `open` of the chunk for the previous record's stream and time slice.
     chunk_index: Option<usize>,
+    /// Reused for hashing the originals of changed records.
+    scratch: Vec<u8>,
 }
 
 /// The chunk that is currently being written for a shard.
@@ -110,6 +113,12 @@ fn run_decoder<R>(
 }
 
 impl ShardRouter {
+    /// Sets the key for the hashes of what log rules remove. A router with log rules needs one.
+    #[must_use]
+    pub fn with_retry_key(self, retry_key: RetryKey) -> Self {
+        Self { retry_key, ..self }
+    }
+
     /// Runs `decode` with a collector that applies the log rules and routes each record immediately. `limit`
     /// is the maximum decoded size in bytes.
     pub fn add_records<R>(
@@ -122,9 +131,21 @@ impl ShardRouter {
         let (result, rejected) = match self.log_rules.clone() {
             None => run_decoder(self, limit, decode)?,
             Some((rules, tenant)) => {
+                // A chunk can fill up and close before a rule changes a later record.
+                let key = self.retry_key;
+                self.chunks.identity = identity.concealed(key);
+
                 let mut rule_sink = RuleSink::new(&rules, &tenant, self, limit);
+                rule_sink.set_retry_key(key);
                 let (result, mut rejected) = run_decoder(&mut rule_sink, limit, decode)?;
                 rejected.add(rule_sink.take_rejected());
+                let is_unchanged = rule_sink.is_request_unchanged();
+                drop(rule_sink);
+
+                // Such a request has nothing to conceal, so ingesters without the key can detect its retry too.
+                if is_unchanged {
+                    self.chunks.identity = identity;
+                }
                 (result, rejected)
             }
         };
@@ -205,14 +226,14 @@ impl ShardRouter {
             self.close_chunk(open);
         }
     }
-}
 
-impl RecordSink for ShardRouter {
-    fn buffered_bytes(&self) -> usize {
-        self.bytes()
-    }
-
-    fn push_record(&mut self, stream: &[(&str, &str)], row: &LogRow<'_>) -> bool {
+    /// Adds a record to its chunk and returns whether it was accepted. `sent` is set if rules changed the record.
+    fn route_record(
+        &mut self,
+        stream: &[(&str, &str)],
+        row: &LogRow<'_>,
+        sent: Option<SentRecord<'_>>,
+    ) -> bool {
         let Some(chunk_index) = self.find_chunk(stream, row.time_ns) else {
             self.routed.over_limit.records += 1;
             return false;
@@ -244,12 +265,30 @@ impl RecordSink for ShardRouter {
         }
 
         let open = &mut self.chunks.open[chunk_index];
-        match self.chunks.identity {
-            RecordIdentity::Content => open.chunk.push_distinct(stream, row),
-            RecordIdentity::Request(_) => open.chunk.push(stream, row),
+        match (self.chunks.identity, sent) {
+            (RecordIdentity::Content, None) => open.chunk.push_distinct(stream, row),
+            (RecordIdentity::Content, Some(sent)) => {
+                let hash = hash_sent_record(sent, self.retry_key, &mut self.chunks.scratch);
+                open.chunk.push_with_hash(stream, row, hash);
+            }
+            (RecordIdentity::Request(_) | RecordIdentity::Body(_), _) => open.chunk.push(stream, row),
         }
         open.records += 1;
         true
+    }
+}
+
+impl RecordSink for ShardRouter {
+    fn buffered_bytes(&self) -> usize {
+        self.bytes()
+    }
+
+    fn push_record(&mut self, stream: &[(&str, &str)], row: &LogRow<'_>) -> bool {
+        self.route_record(stream, row, None)
+    }
+
+    fn push_changed(&mut self, stream: &[(&str, &str)], row: &LogRow<'_>, sent: SentRecord<'_>) -> bool {
+        self.route_record(stream, row, Some(sent))
     }
 }
 

@@ -1,9 +1,11 @@
 //! Routes metric series: applies the write relabeling rules, checks the label limits and selects the shard.
 
-use tricord_model::{Labels, METRIC_NAME, Sample, SeriesData, ShardId};
+use tricord_model::{
+    BatchWriter, Exemplar, Labels, METRIC_NAME, Origin, Sample, SampleValue, SeriesData, ShardId,
+};
 use tricord_relabel::RelabeledSeries;
 
-use super::{ShardRouter, TARGET_BATCH_BYTES, data_bytes};
+use super::{ShardRouter, TARGET_BATCH_BYTES};
 use crate::limits::check_series_limits;
 use crate::outcome::Rejections;
 
@@ -83,6 +85,9 @@ impl ShardRouter {
             return None;
         }
 
+        let exemplars = self.rewrite_exemplars(data.exemplars);
+        let data = &SeriesData { exemplars: exemplars.as_deref().unwrap_or(data.exemplars), ..*data };
+
         let shard = self.shard_resolver.series(labels);
         let mut remaining = None;
         if effect == RuleEffect::Rewritten {
@@ -125,6 +130,9 @@ impl ShardRouter {
             return true;
         }
 
+        let exemplars = self.rewrite_exemplars(data.exemplars);
+        let data = &SeriesData { exemplars: exemplars.as_deref().unwrap_or(data.exemplars), ..*data };
+
         let size = wire_labels.map_or(0, <[u8]>::len) + data_bytes(data);
         if size > TARGET_BATCH_BYTES || (route.is_rewritten() && wire_labels.is_some()) {
             return false;
@@ -152,6 +160,59 @@ impl ShardRouter {
         true
     }
 
+    /// Like [`Self::writer_for`], but also counts the series that the caller is about to write. A delta series
+    /// that write relabeling has changed is sent without an origin, because the rules may add up senders on purpose.
+    fn writer_for_series(
+        &mut self,
+        shard: ShardId,
+        additional_bytes: usize,
+        is_rewritten_delta: bool,
+    ) -> &mut BatchWriter {
+        self.writer_for(shard, additional_bytes);
+        let builder = &mut self.builders[self.last_builder];
+        if self.is_auxiliary {
+            builder.auxiliary_series.push(builder.series);
+        }
+        builder.origins.push(builder.series, if is_rewritten_delta { Origin::NONE } else { self.origin });
+        builder.series += 1;
+        &mut builder.batch
+    }
+
+    /// Splits a series over several batches and returns its label fingerprint.
+    fn add_oversized_series(
+        &mut self,
+        shard: ShardId,
+        labels: &[(&str, &str)],
+        label_bytes: usize,
+        data: &SeriesData<'_>,
+        is_rewritten_delta: bool,
+    ) -> u128 {
+        let mut unwritten = data.samples;
+        let mut exemplars = data.exemplars;
+        let mut fingerprint = 0;
+        while !unwritten.is_empty() || !exemplars.is_empty() {
+            let mut size = label_bytes + exemplar_bytes(exemplars);
+            let exceeds_target = |sample: &Sample| {
+                size += sample_bytes(sample);
+                size > TARGET_BATCH_BYTES
+            };
+            // Write at least one sample, even if it exceeds the target size.
+            let count = unwritten
+                .iter()
+                .position(exceeds_target)
+                .unwrap_or(unwritten.len())
+                .max(1)
+                .min(unwritten.len());
+
+            let (samples, remaining) = unwritten.split_at(count);
+            fingerprint = self
+                .writer_for_series(shard, TARGET_BATCH_BYTES, is_rewritten_delta)
+                .push_series(labels.iter().copied(), &SeriesData { samples, exemplars, delta: data.delta });
+            (unwritten, exemplars) = (remaining, &[]);
+        }
+        fingerprint
+    }
+
     /// Returns the remaining samples of a rewritten series if some collide with earlier samples.
     fn remove_collisions(&mut self, fingerprint: u128, data: &SeriesData<'_>) -> Option<Vec<Sample>> {
         self.write_rules.as_mut()?.remove_collisions(fingerprint, data, &mut self.routed.relabeled)
@@ -167,4 +228,27 @@ fn reject(rejected: &mut Rejections, data: &SeriesData<'_>, is_auxiliary: bool, 
     rejected.samples += if is_auxiliary { 0 } else { data.samples.len() as u64 };
     rejected.exemplars += data.exemplars.len() as u64;
     rejected.add_reason(reason);
+}
+
+/// Returns an upper bound for a sample's encoded size.
+fn sample_bytes(sample: &Sample) -> usize {
+    match &sample.value {
+        SampleValue::Float(_) => 29,
+        SampleValue::Histogram(histogram) => {
+            let buckets = histogram.positive_buckets.len() + histogram.negative_buckets.len();
+            let spans = histogram.positive_spans.len() + histogram.negative_spans.len();
+            80 + 8 * (buckets + histogram.custom_values.len()) + 10 * spans
+        }
+    }
+}
+
+fn data_bytes(data: &SeriesData<'_>) -> usize {
+    data.samples.iter().map(sample_bytes).sum::<usize>() + exemplar_bytes(data.exemplars)
+}
+
+fn exemplar_bytes(exemplars: &[Exemplar]) -> usize {
+    let labels = |exemplar: &Exemplar| -> usize {
+        exemplar.labels.iter().map(|(name, value)| name.len() + value.len() + 4).sum()
+    };
+    exemplars.iter().map(|exemplar| labels(exemplar) + 20).sum()
 }

@@ -71,6 +71,17 @@ mod tests {
     }
 
     #[test]
+    fn consumer_without_span_metrics_has_no_receipts() {
+        for (is_enabled, expected) in [(true, 1), (false, 0)] {
+            let value = Some(AnyValue { value: Some(any_value::Value::BoolValue(is_enabled)) });
+            let attribute = KeyValue { key: "tricord.span_metrics".into(), value, ..KeyValue::default() };
+            let resource = Resource { attributes: vec![attribute], ..Resource::default() };
+            let consumer = SpanRecord { resource: resource.encode_to_vec().into(), ..span(5, &[2]) };
+            assert_eq!(SpanLinkReceipt::from_span(&consumer).len(), expected);
+        }
+    }
+
+    #[test]
     fn routes_receipts_to_shards_of_linked_traces() {
         let (consumer, server) = (5, 2);
         let spans = vec![span(consumer, &[1, 40, 2, 40, 0]), span(server, &[2])];

@@ -27,15 +27,15 @@ pub(super) fn scope_origin(resource: u64, scope: Option<&InstrumentationScope>) 
     let empty = InstrumentationScope::default();
     let scope = scope.unwrap_or(&empty);
     let details = hash_attributes(hash_texts(0, [&scope.version]), &scope.attributes);
-    Origin { resource, names: hash_texts(0, [&scope.name]) as u32, details: details as u32 }
+    Origin { resource, names: hash_texts(0, [&scope.name]) as u32, details: details as u32, start_ms: 0 }
 }
 
 /// Extends the origin of a scope with a metric. `metric_type` distinguishes the types and temporalities.
 pub(super) fn metric_origin(scope: Origin, name: &str, unit: &str, metric_type: u32) -> Origin {
     Origin {
-        resource: scope.resource,
         names: hash_texts(scope.names.into(), [name]) as u32,
         details: hash_texts((scope.details ^ metric_type).into(), [unit]) as u32,
+        ..scope
     }
 }
 

@@ -10,7 +10,8 @@ use tricord_model::{METRIC_NAME, MetricKind, STALE_NAN, Sample, SampleValue, Ser
 
 use super::label_key::NumberPoint;
 use super::labels::LabelPairs;
-use super::metrics::{MetricDescriptor, MetricFamily, MetricTranslator, NO_RECORDED_VALUE_FLAG, ns_to_ms};
+use super::metrics::points::{NO_RECORDED_VALUE_FLAG, ns_to_ms};
+use super::metrics::{MetricDescriptor, MetricFamily, MetricTranslator};
 use super::target::ResourceTarget;
 use super::{SuffixKind, TranslationConfig};
 use crate::decode::otlp::build;
@@ -268,14 +269,13 @@ impl MetricsWalker<'_> {
         let cost = size_of::<SeriesBatch>() + size_of::<Sample>() + self.cache_key.len();
         let t_ms = ns_to_ms(point.time_ns);
         let is_stale = point.flags & NO_RECORDED_VALUE_FLAG != 0;
-        let sample = Sample {
-            t_ms,
-            start_ms: if family.has_start_time && !is_stale { ns_to_ms(point.start_ns) } else { 0 },
-            value: SampleValue::Float(if is_stale { STALE_NAN } else { point.value }),
-        };
+        let (origin, start_ms) =
+            family.origin_and_start(point.lost_attributes, ns_to_ms(point.start_ns), is_stale);
+        let value = SampleValue::Float(if is_stale { STALE_NAN } else { point.value });
+        let sample = Sample { t_ms, start_ms, value };
         let data = SeriesData { samples: &[sample], exemplars: &[], delta: family.is_delta };
 
-        self.translator.sink.set_origin(family.point_origin(point.lost_attributes));
+        self.translator.sink.set_origin(origin);
         if !self.translator.sink.try_push_cached(&self.cache_key, &data) {
             return self.write_point_with_prost(bytes, family, target, true);
         }

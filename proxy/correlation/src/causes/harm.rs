@@ -28,6 +28,8 @@ pub(super) struct EntryHarm {
     /// The entry point's share of all requests.
     pub(super) weight: f64,
     pub(super) failed_share: f64,
+    /// The part of `failed_share` that never arrived.
+    pub(super) missing_share: f64,
     pub(super) time_share: f64,
     pub(super) added_seconds: f64,
 }
@@ -71,6 +73,7 @@ impl Harm {
         let entry = self.entries.entry(node).or_default();
         entry.weight = harm.weight;
         entry.failed_share = (entry.failed_share + harm.failed_share).min(1.0);
+        entry.missing_share = (entry.missing_share + harm.missing_share).min(1.0);
         entry.time_share += harm.time_share;
         entry.added_seconds += harm.added_seconds;
     }
@@ -199,11 +202,12 @@ impl<'a> HarmTracer<'a> {
         let expected = Proportion { hits: missing, ..symptom.deviation.sum(periods.window_steps.clone()) };
         let requests = expected.total / busiest.baseline.mean(busiest.baseline.samples);
 
-        let weight = requests / (self.total_requests + requests * expected.share());
+        let share = expected.share();
+        let weight = requests / (self.total_requests + requests * share);
         let mut harm = Harm::default();
         harm.add_path(
             &[busiest.node],
-            EntryHarm { weight, failed_share: expected.share(), ..EntryHarm::default() },
+            EntryHarm { weight, failed_share: share, missing_share: share, ..EntryHarm::default() },
         );
         harm
     }

@@ -173,7 +173,7 @@ fn detect_shift(
         service: series.process.service.clone(),
         score,
         evidence: describe(series, [normal.median + level, normal.median].map(|value| value * sign), periods),
-        next_step: definition.next_step.replace("$name", &series.entity.name),
+        next_step: series.next_step(),
         onset_ms: Some(periods.step_start_ms(deviation.onset)),
         role: Some(definition.role).filter(|_| series.is_defined),
         may_be_sampling: false,
@@ -187,7 +187,7 @@ fn detect_shift(
 
 fn describe(series: &MetricSeries, [value, normal]: [f64; 2], periods: &AnalysisPeriods) -> CauseEvidence {
     let definition = &series.definition;
-    let subject = describe_entity(&series.entity);
+    let subject = series.describe_probe().unwrap_or_else(|| describe_entity(&series.entity));
 
     let description = match definition.role {
         MetricRole::Up if value == 0.0 => format!("{subject} is down ({} is 0)", series.metric),

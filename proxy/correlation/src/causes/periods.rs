@@ -128,6 +128,12 @@ impl AnalysisPeriods {
         self.timeline.steps[step].start_ms
     }
 
+    /// Returns the last step after the baseline that has started by `time_ms`, or the first one if none has.
+    pub(super) fn recent_step_at(&self, time_ms: i64) -> usize {
+        let mut steps = self.first_recent_step..self.window_steps.end;
+        steps.rfind(|step| self.step_start_ms(*step) <= time_ms).unwrap_or(self.first_recent_step)
+    }
+
     pub(super) fn duration_ms(&self, steps: impl Iterator<Item = usize>) -> f64 {
         steps.map(|step| self.timeline.steps[step].duration_ms() as f64).sum()
     }
@@ -140,6 +146,17 @@ impl AnalysisPeriods {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_time_in_or_after_the_last_step_belongs_to_that_step() {
+        let window = Period { start_ms: 30_000, end_ms: 60_000 };
+        let periods = AnalysisPeriods::new(window, Period { start_ms: 0, end_ms: 15_000 }, window.start_ms);
+        assert_eq!(periods.step_count(), 4);
+
+        for (time_ms, step) in [(0, 1), (29_999, 1), (30_000, 2), (45_000, 3), (60_000, 3), (90_000, 3)] {
+            assert_eq!(periods.recent_step_at(time_ms), step, "at {time_ms} ms");
+        }
+    }
 
     #[test]
     fn aligned_baseline_is_stable_and_within_the_exact_one() {

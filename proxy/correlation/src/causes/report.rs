@@ -47,9 +47,7 @@ fn change_next_step(change: &Change) -> String {
 
 /// Moves the onsets back to the start of a change's rollout, in which the symptoms were still weak.
 fn include_rollout(suspect: &mut Suspect, change: &Change, periods: &AnalysisPeriods) {
-    let mut steps = periods.first_recent_step..periods.window_steps.end;
-    let Some(earliest) = steps.find(|step| periods.step_start_ms(step + 1) > change.time_ms) else { return };
-
+    let earliest = periods.recent_step_at(change.time_ms);
     for symptom in suspect.symptoms.iter_mut().chain(&mut suspect.consequences) {
         symptom.deviation.onset = symptom.deviation.ramp_start(earliest);
     }
@@ -248,6 +246,7 @@ impl<'a> CauseBuilder<'a> {
             service: self.context.graph.nodes[*node].service.clone(),
             endpoint: self.context.graph.nodes[*node].endpoint.to_string(),
             failed_share: round(harm.failed_share, 4),
+            missing_share: round(harm.missing_share, 4),
             added_seconds: round(harm.added_seconds, 4),
         });
         affected.collect()

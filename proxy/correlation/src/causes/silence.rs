@@ -20,6 +20,8 @@ const MIN_MISSING_SENT_SHARE: f64 = 0.5;
 const MIN_SUDDEN_MISSING_SHARE: f64 = 0.6;
 const STEPS_BEFORE_DROP: usize = 8;
 const MIN_MISSING_SAMPLES: f64 = 15.0;
+/// The shortest time between the first and the last work in the baseline.
+const MIN_ACTIVE_MS: i64 = 30_000;
 /// The shortest silence. Metrics are exported less often than spans.
 const MIN_SPAN_SILENCE_MS: i64 = 40_000;
 const MIN_METRIC_SILENCE_MS: i64 = 150_000;
@@ -104,6 +106,13 @@ fn detect_in_service(
     // A batch job is silent between its runs.
     let normal: Vec<usize> = periods.baseline_steps().skip_while(|step| served[*step].count == 0.0).collect();
     let longest_pause = normal.split(|step| served[*step].count > 0.0).map(<[usize]>::len).max().unwrap_or(0);
+
+    // A single burst is no normal rate.
+    let active_steps = normal.iter().rposition(|step| served[*step].count > 0.0).unwrap_or(0);
+    if (active_steps as i64) * periods.step_ms() < MIN_ACTIVE_MS {
+        return None;
+    }
+
     let max_interval_ms = if busiest.span_key().is_some() { 0 } else { MAX_SCRAPE_INTERVAL_MS };
     let steps_per_sample = longest_pause.min((max_interval_ms / periods.step_ms()) as usize) + 1;
 

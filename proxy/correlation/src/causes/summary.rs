@@ -1,5 +1,6 @@
 //! Writes the sentences that describe symptoms and their impact, and chooses the next step.
 
+use tricord_api::types::causes::loss_verb;
 use tricord_api::types::changes::Change;
 use tricord_api::types::entities::{EntityKind, MetricRole};
 use tricord_fragment::operation_stats::OperationRole;
@@ -200,18 +201,21 @@ impl BlameContext<'_> {
         }
 
         let nodes = self.graph.services.get(&worst.service)?;
-        let failed =
-            |node: &usize| harm.entries.get(node).map_or(0.0, |entry: &EntryHarm| entry.failed_share);
         let requests = |node: &usize| self.graph.nodes[*node].window.count;
         let total: f64 = nodes.iter().map(requests).sum();
-        let share = nodes.iter().map(|node| failed(node) * requests(node)).sum::<f64>() / total.max(1.0);
+        let mean = |share: fn(&EntryHarm) -> f64| {
+            let lost = nodes.iter().map(|node| harm.entries.get(node).map_or(0.0, share) * requests(node));
+            lost.sum::<f64>() / total.max(1.0)
+        };
+        let share = mean(|entry| entry.failed_share);
+        let verb = loss_verb(share, mean(|entry| entry.missing_share));
 
         let endpoint = if worst.endpoint.is_empty() || worst_harm.failed_share <= 2.0 * share {
             String::new()
         } else {
             format!(", especially {}", worst.endpoint)
         };
-        Some(format!("{} of the {noun} of {} fail{endpoint}", format_percent(share), worst.service))
+        Some(format!("{} of the {noun} of {} {verb}{endpoint}", format_percent(share), worst.service))
     }
 
     /// Returns what to do first about a suspect that no change explains.

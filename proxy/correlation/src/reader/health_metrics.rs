@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures::{StreamExt, TryStreamExt, stream};
-use tricord_api::types::entities::{EntityId, EntityKind};
+use tricord_api::types::entities::{EntityId, EntityKind, MetricRole};
 use tricord_model::text::{format_label, is_plain_metric, quote};
 use tricord_model::{Labels, METRIC_NAME, Signal, identity_names, is_compatible, is_identity_name};
 use tricord_proxy_engine::Error;
@@ -86,6 +86,26 @@ impl MetricSeries {
 
     pub(super) fn identity_labels(&self) -> Labels {
         self.labels.filtered(|name| self.is_identity_label(name))
+    }
+
+    /// Returns the address or URL that a probe tests, if the series is the result of one.
+    pub fn probed_address(&self) -> Option<&str> {
+        Some(first_label(&self.labels, &self.definition.address_labels)).filter(|address| !address.is_empty())
+    }
+
+    /// Returns the address of an availability probe for use in a text, without its user and password.
+    pub fn describe_probe(&self) -> Option<String> {
+        let address = self.probed_address().filter(|_| self.definition.role == MetricRole::Up)?;
+        let (scheme, rest) = address.split_at(address.find("://").map_or(0, |index| index + 3));
+        let authority = rest.split('/').next().unwrap_or(rest);
+        let host_start = authority.rfind('@').map_or(0, |index| index + 1);
+        Some(format!("{scheme}{}", rest.split_at(host_start).1))
+    }
+
+    /// Returns the advice of the definition, for the probed address or else the entity.
+    pub fn next_step(&self) -> String {
+        let name = self.describe_probe().unwrap_or_else(|| self.entity.name.clone());
+        self.definition.next_step.replace("$name", &name)
     }
 
     /// Returns the value of the last step, if it has one.

@@ -16,6 +16,7 @@ use tricord_fragment::operation_stats::{
 use tricord_model::{Labels, Signal};
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::operation_stats::SampledOperations;
+use tricord_proxy_engine::traceql::SAMPLING_NOTICE;
 
 use super::directory::{is_loopback, join_address, split_address};
 use super::operation::parse_rejection;
@@ -45,6 +46,11 @@ pub(super) async fn read(
     let results = try_join_all(segments.iter().map(|segment| read_segment(reader, segment, options))).await;
     let Some(results) = reader.session.skip_over_limit("spans", results)? else { return Ok(set) };
     set.is_sampled = results.last().is_some_and(|samples| samples.iter().any(|sample| sample.scale > 1.0));
+    set.has_sampled_storage =
+        results.iter().flat_map(|clusters| clusters.iter()).any(|sample| sample.stats.has_sampled_storage);
+    if set.has_sampled_storage {
+        reader.session.warn(SAMPLING_NOTICE.to_owned());
+    }
 
     let remote = match options.service {
         None => {

@@ -4,7 +4,7 @@ use std::ops::Range;
 
 use tricord_promql::value::EvalGrid;
 
-use crate::period::{MINUTE_MS, Period};
+use crate::period::{HOUR_MS, MINUTE_MS, Period};
 
 /// The limits of a timeline for totals. Counters are read in steps, so that a restart loses little.
 const MAX_TOTAL_STEPS: i64 = 30;
@@ -50,6 +50,15 @@ impl Timeline {
     /// Creates the timeline for the totals of a window.
     pub(crate) fn for_totals(window: Period) -> Self {
         let mut timeline = Self::default();
+        timeline.push(window, MINUTE_MS, MAX_TOTAL_STEPS, MAX_TOTAL_SPANS);
+        timeline
+    }
+
+    /// Like [`Self::for_totals`], with the hour before the window as an additional first step.
+    pub(crate) fn for_totals_with_history(window: Period) -> Self {
+        let mut timeline = Self::default();
+        let history = Period { start_ms: (window.start_ms - HOUR_MS).max(0), end_ms: window.start_ms };
+        timeline.push(history, HOUR_MS, 1, MAX_WINDOW_SPANS);
         timeline.push(window, MINUTE_MS, MAX_TOTAL_STEPS, MAX_TOTAL_SPANS);
         timeline
     }

@@ -4,12 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::try_join;
 use tricord_api::types::catalog::{MapEdge, MapNode, MapNodeKind, RequestStats, ServiceMap};
+use tricord_model::Signal;
 use tricord_proxy_engine::Error;
 
-use super::edges::{DATABASE, MESSAGING_SYSTEM, query_counters, resolve_edges};
+use super::edges::{DATABASE, MESSAGING_SYSTEM, VIRTUAL_NODE, query_counters, resolve_edges};
 use super::{
     ActivePeriods, ServicesRequest, add_observed_calls, describe_with_health, group_by_service, load_catalog,
 };
+use crate::definitions::EntityDefinitions;
 use crate::period::Period;
 use crate::resource::ServiceId;
 use crate::session::CorrelationSession;
@@ -63,6 +65,39 @@ pub async fn build_service_map(
         kind,
     });
     Ok(ServiceMap { window, services: services.collect(), edges, sampled_traces })
+}
+
+/// Returns the map's number of calls between traced services, by the names of the caller and the callee.
+///
+/// # Errors
+/// Same as [`build_service_map`].
+#[tricord_runtime::boxed_future]
+pub async fn count_service_calls(
+    session: &CorrelationSession<'_>,
+    window: Period,
+    definitions: &EntityDefinitions,
+) -> Result<BTreeMap<(String, String), f64>, Error> {
+    let (entries, counters) =
+        try_join(session.list_resources(window), query_counters(session, window)).await?;
+    let mut calls = resolve_edges(&entries, &counters);
+    add_observed_calls(session, &mut calls, &entries, window, definitions).await?;
+
+    let with_spans = entries.iter().filter(|entry| entry.signal == Signal::Traces && !entry.is_capture());
+    let traced: BTreeSet<&str> = with_spans.map(|entry| entry.resource.service.as_str()).collect();
+
+    let mut counts = BTreeMap::new();
+    for (edge, edge_calls) in calls {
+        let (client, server) = (edge.client.name, edge.server.name);
+        let is_between_services = match edge.connection_type.as_str() {
+            DATABASE => false,
+            VIRTUAL_NODE => traced.contains(client.as_str()) && traced.contains(server.as_str()),
+            _ => true,
+        };
+        if is_between_services && client != server {
+            *counts.entry((client, server)).or_insert(0.0) += edge_calls.total;
+        }
+    }
+    Ok(counts)
 }
 
 /// Returns the kind of each `selected` service and of both ends of each edge.

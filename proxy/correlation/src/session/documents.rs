@@ -3,8 +3,9 @@
 use futures::future::BoxFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tricord_model::DeletionTarget;
 use tricord_proxy_engine::edit_lock::{self, Precondition};
-use tricord_proxy_engine::{Error, documents};
+use tricord_proxy_engine::{Error, deletion_log, documents};
 
 use super::CorrelationSession;
 
@@ -36,6 +37,11 @@ impl CorrelationSession<'_> {
     /// Deletes a document of the session's tenant.
     pub async fn remove_document(&self, kind: &str, name: &str) -> Result<(), Error> {
         documents::remove(self.engine, &self.context, kind, name).await.map(drop)
+    }
+
+    /// Records a client's deletion, so that the restore of an earlier backup repeats it.
+    pub async fn record_deletion(&self, target: &DeletionTarget) -> Result<(), Error> {
+        deletion_log::record(self.engine, self.context.single_tenant()?, target).await
     }
 
     /// Deletes the earlier versions of the documents of a kind.

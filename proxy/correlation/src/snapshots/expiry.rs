@@ -4,7 +4,7 @@
 //! is deleted after the grace period. Log retention rules need no grace period here, because the live data has one.
 
 use tricord_api::types::snapshots::{Snapshot, SnapshotState};
-use tricord_logql::ast::Expr;
+use tricord_logql::certain;
 use tricord_model::{DeletionSpec, Tenant};
 use tricord_proxy_engine::delete::{delete_unchecked, may_match};
 use tricord_proxy_engine::{Engine, Error};
@@ -23,12 +23,12 @@ pub(super) async fn delete_expired_logs(
     rules.retain(|rule| is_automatic_before(snapshot, rule.before_ms));
 
     for rule in rules {
-        let Expr::Log(log) = tricord_logql::parse(&rule.selector)? else { continue };
+        let log = certain::parse_rule(&rule.selector)?;
         let deletion = DeletionSpec {
+            log_query: Some(log.to_string()),
             selectors: vec![log.matchers],
             start_ms: snapshot.start_s * 1000,
             end_ms: (snapshot.end_s + 1) * 1000,
-            log_query: Some(rule.selector),
             ..DeletionSpec::default()
         };
         if may_match(engine, &archive, &deletion).await {

@@ -46,7 +46,7 @@ impl DataSelection {
         let is_selected = |entry: &CatalogEntry| is_in_scope(snapshot, &entry.resource);
 
         let mut warnings = Vec::from_iter(retention_warning(engine, tenant, start_ms));
-        warnings.extend(engine.federation().local_only_warning(std::slice::from_ref(tenant)));
+        warnings.extend(engine.federation().local_only_warning(tenant));
         let has_data =
             |name: &str| entries.iter().any(|entry| entry.resource.service == name && is_selected(entry));
         let unknown: Vec<&String> = snapshot.services.iter().filter(|name| !has_data(name)).collect();

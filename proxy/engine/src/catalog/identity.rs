@@ -50,7 +50,7 @@ impl CatalogEntry {
         self.signal == Signal::Metrics && self.labels.name() == SPAN_METRICS_PREFIX
     }
 
-    /// Returns whether the entry is for the results of rules, which can continue after their input has stopped.
+    /// Returns whether the entry is for alerts and for names with a colon, which are usually the results of rules.
     #[must_use]
     pub fn is_rule_results(&self) -> bool {
         self.signal == Signal::Metrics && self.labels.name() == RULE_RESULTS

@@ -2,12 +2,9 @@
 
 use std::collections::{BTreeMap, HashSet};
 
-use tricord_model::{Labels, Signal, is_compatible};
+use tricord_model::{Labels, Signal, WORKLOAD_LABELS, is_compatible};
 
 use super::identity::{CatalogEntry, NameCandidate, ParsedLabels, ResourceIdentity, prefer};
-
-/// Labels with which kube-state-metrics names a workload. A workload usually has the name of its service.
-const WORKLOAD_LABELS: [&str; 3] = ["deployment", "statefulset", "daemonset"];
 
 /// Adds the usual series labels to labels that come from a TraceQL query or a service graph edge. An edge
 /// refers to its server.

@@ -1,9 +1,12 @@
 //! Tests of resolution, search and selectors on small catalogs.
 
+use std::sync::Arc;
+
 use proptest::prelude::*;
 use tricord_fragment::catalog::CatalogRecord;
 use tricord_model::{Labels, Matcher, Signal};
 
+use super::donors::{DonorIndex, list_needed_keys, resolve_with_donors};
 use super::joins::resolve_records;
 use super::{
     CatalogEntry, ResourceIdentity, build_selectors, find_resources, format_selector, format_span_condition,
@@ -125,6 +128,63 @@ logs service_name=backup container=backup pod=p",
     );
     let services: Vec<&str> = entries.iter().map(|entry| entry.resource.service.as_str()).collect();
     assert_eq!(services, ["cart", "mesh", "mesh", "", "backup"]);
+}
+
+/// Resolves the first line of `current`. Each line of `ended` replaces the lines before it.
+#[track_caller]
+fn check_last_known(ended: &[&str], current: &str, expected: &str) {
+    let current: Vec<CatalogRecord> = current.lines().map(record).collect();
+    let at_time = |(time_ms, line): (i64, &&str)| CatalogRecord {
+        first_seen_ms: time_ms,
+        last_seen_ms: time_ms,
+        ..record(line)
+    };
+    let ended: Vec<CatalogRecord> = (0..).zip(ended).map(at_time).collect();
+
+    let periods = [Arc::new(DonorIndex::new(&ended, &current))];
+    let (entries, resumed) = resolve_with_donors(current.clone(), Signal::Metrics, &periods);
+    assert!(resumed.is_empty());
+    assert_eq!(entries.len(), current.len());
+    assert_eq!(format_service(&entries[0].resource), expected);
+}
+
+#[test]
+fn records_keep_their_last_known_service() {
+    let up = "metrics job=apps instance=a";
+    let cart = "metrics __name__=target_info job=apps instance=a service_name=cart";
+    let pay = "metrics __name__=target_info job=apps instance=a service_name=pay";
+    check_last_known(&[cart], up, "//cart");
+    check_last_known(&[cart, pay], up, "//pay");
+    check_last_known(&[cart], &format!("{up}\n{pay}"), "//pay");
+    check_last_known(&[cart], "metrics job=apps instance=a pod=new", "//apps");
+
+    let pod = "metrics job=kubelet namespace=live pod=p";
+    check_last_known(&["traces service.name=cart k8s.namespace.name=live k8s.pod.name=p"], pod, "//cart");
+    check_last_known(&["traces service.name=cart k8s.namespace.name=qa k8s.pod.name=p"], pod, "//");
+    check_last_known(&["logs app=web namespace=live pod=p"], pod, "/live/web");
+
+    check_last_known(&["traces service.name=apps deployment.environment=prod"], up, "prod//apps");
+}
+
+#[test]
+fn reused_address_does_not_get_the_service_of_its_previous_owner() {
+    let previous =
+        "metrics __name__=target_info job=apps instance=a pod=old service_name=cart service_namespace=shop";
+    check_last_known(
+        &[previous],
+        "metrics job=apps instance=a pod=new\nmetrics job=cart instance=b",
+        "//apps",
+    );
+
+    let current = [record("metrics job=apps instance=a")];
+    let ended = [record("metrics __name__=target_info job=apps instance=a service_name=cart")];
+    for (yesterday, expected) in [(current.as_slice(), "cart"), (&current[..0], "apps")] {
+        let between = DonorIndex { active_keys: Some(list_needed_keys(yesterday)), ..DonorIndex::default() };
+        let periods = [between, DonorIndex::new(&ended, &current)].map(Arc::new);
+        let (entries, resumed) = resolve_with_donors(current.to_vec(), Signal::Metrics, &periods);
+        assert_eq!(entries[0].resource.service, expected);
+        assert_ne!(resumed.is_empty(), yesterday.is_empty());
+    }
 }
 
 #[test]

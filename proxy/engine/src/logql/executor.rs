@@ -110,9 +110,15 @@ impl<'a> LogQueryExecutor<'a> {
     }
 
     /// Returns the first lines of a query, up to its limit and in its direction.
-    #[tricord_runtime::boxed_future]
     pub async fn query_lines(&self, query: LogLinesQuery) -> Result<LogLines, Error> {
-        let limit = query.limit as usize;
+        Ok(self.query_lines_with_gaps(query).await?.0)
+    }
+
+    /// Like [`LogQueryExecutor::query_lines`], but also returns whether a data node no longer has some of the WAL entries
+    /// that [`LogLinesQuery::arrived`] selects.
+    #[tricord_runtime::boxed_future]
+    pub async fn query_lines_with_gaps(&self, query: LogLinesQuery) -> Result<(LogLines, bool), Error> {
+        let limit = query.max_lines();
         let forward = query.forward;
         let mut mentions = TagMentions::default();
         mentions.add_logql_text(&query.query);
@@ -121,11 +127,12 @@ impl<'a> LogQueryExecutor<'a> {
         let mut gathered = self.gather(ReplicaSelection::Even, FragmentBody::LogLines(query), tags).await?;
         self.record_calls([&mut gathered]);
         let GatheredPartials { partials, is_heavy, .. } = gathered;
+        let has_gaps = partials.iter().any(|partial| partial.truncated);
         let merged =
             tricord_runtime::blocking_when(is_heavy, move || merge::merge_lines(partials, limit, forward))
                 .await?;
         self.session.resize(estimate_lines_bytes(&merged))?;
-        Ok(merged)
+        Ok((merged, has_gaps))
     }
 
     /// Returns the first lines that are at least `interval_ns` apart; 0 keeps every line. There can be any
@@ -315,11 +322,11 @@ impl<'a> LogQueryExecutor<'a> {
         self.missing.lock().iter().copied().collect()
     }
 
-    /// Returns the warning about missing shards and the warnings of federation members, if there are any.
+    /// Returns the warning about missing shards and the other warnings of the query, if there are any.
     pub fn warning(&self) -> Option<String> {
         let missing = self.missing_shards();
         let missing = (!missing.is_empty()).then(|| describe_missing(&missing));
-        let warnings = missing.into_iter().chain(self.session.context.federation_warnings());
+        let warnings = missing.into_iter().chain(self.session.context.warnings());
         warnings.reduce(|all, next| format!("{all}; {next}"))
     }
 

@@ -3,22 +3,21 @@
 //!
 //! `plan::virtual_label` decides how the partials of each fragment are labeled.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 
 use bytes::Bytes;
 use tricord_fragment::log::{LineLabels, LogLines};
-use tricord_fragment::trace::{SpanSet, TraceSummary};
+use tricord_fragment::trace::{MatchedSpan, SpanSet, TraceSummary};
 use tricord_fragment::{Partial, PartialBody};
 use tricord_model::protobuf::{attribute_text, put};
 use tricord_model::{Labels, SpanRecord};
 use tricord_profile::ProfileResult;
+use tricord_traceql::ast::{Attribute, Scope};
 use tricord_traceql::metric::PartialSeries as SpanSeries;
 use tricord_traceql::value::Value;
 
+use super::span_copies::RESOURCE_ATTRIBUTES_FIELD;
 use crate::plan::virtual_label::{LabeledSource, Labeling, VirtualLabel};
-
-/// The field number of the attributes in an OTLP resource.
-const RESOURCE_ATTRIBUTES_FIELD: u32 = 1;
 
 /// Adds the label of `source` to `partial` as specified by `labeling`.
 pub fn add_label(partial: &mut Partial, source: &LabeledSource, labeling: &Labeling) {
@@ -80,9 +79,20 @@ pub fn add_label(partial: &mut Partial, source: &LabeledSource, labeling: &Label
         PartialBody::Profiles(result) => result.label_source(relabel, source_hash()),
         PartialBody::Spans(spans) => label_resources(spans, source),
         PartialBody::Traces(traces) => {
-            let attribute = encode_attribute(source);
-            let spans = traces.iter_mut().flat_map(|trace| &mut trace.sets).flat_map(|set| &mut set.spans);
-            spans.for_each(|span| span.attributes.push(attribute.clone()));
+            let attribute = encode_attribute(label.name, value);
+            for set in traces.iter_mut().flat_map(|trace| &mut trace.sets) {
+                set.spans.iter_mut().for_each(|span| span.attributes.push(attribute.clone()));
+
+                let Labeling::SpansetGroups(groups) = labeling else { continue };
+                for (position, name) in groups {
+                    // Another product may return fewer attributes.
+                    let position = set.attributes.len().min(*position);
+                    set.attributes.insert(position, encode_attribute(name, value));
+                }
+            }
+        }
+        PartialBody::SpanSeries(states) if *labeling == Labeling::Comparison => {
+            states.set_compared_value(&Attribute::Named(Scope::Resource, label.name.to_owned()), value);
         }
         PartialBody::SpanSeries(states) => {
             if let Labeling::SpanGroups(positions) = labeling {
@@ -138,19 +148,19 @@ fn label_lines(lines: &mut LogLines, source: &LabeledSource, labeling: &Labeling
     lines.lines.iter_mut().for_each(|line| line.ordinal |= (source.index as u64) << label.index_shift);
 }
 
-/// Encodes the label as an OTLP `KeyValue`.
-fn encode_attribute(source: &LabeledSource) -> Vec<u8> {
+/// Encodes an OTLP `KeyValue`.
+fn encode_attribute(name: &str, value: &str) -> Vec<u8> {
     let mut any_value = Vec::new();
     let mut pair = Vec::new();
-    put::bytes(1, source.value.as_bytes(), &mut any_value);
-    put::bytes(1, source.label.name.as_bytes(), &mut pair);
+    put::bytes(1, value.as_bytes(), &mut any_value);
+    put::bytes(1, name.as_bytes(), &mut pair);
     put::bytes(2, &any_value, &mut pair);
     pair
 }
 
 /// Appends the attribute to the resources that do not store one of that name. Spans keep sharing resources.
 fn label_resources(spans: &mut [SpanRecord], source: &LabeledSource) {
-    let attribute = encode_attribute(source);
+    let attribute = encode_attribute(source.label.name, &source.value);
     let mut labeled: HashMap<Bytes, Bytes> = HashMap::new();
     for span in spans {
         let resource = labeled.entry(span.resource.clone()).or_insert_with_key(|stored| {
@@ -206,6 +216,13 @@ pub fn join_traces(partials: &mut [Partial], max_spans: usize) {
 }
 
 fn merge_summary(target: &mut TraceSummary, other: TraceSummary, max_spans: usize) {
+    // Sources with a span in common have copies of the trace instead of parts of it, so their counts are not added.
+    let has_same_root = !other.root_name.is_empty()
+        && (&target.root_name, target.start_ns) == (&other.root_name, other.start_ns);
+    let is_copy = has_same_root || !listed_spans(target).is_disjoint(&listed_spans(&other));
+    let combine =
+        |total: &mut u32, count: u32| *total = if is_copy { count.max(*total) } else { *total + count };
+
     let end_ns = |trace: &TraceSummary| trace.start_ns.saturating_add(trace.duration_ns);
     let last_ns = end_ns(target).max(end_ns(&other));
     if target.root_name.is_empty() && target.root_service.is_empty() {
@@ -215,18 +232,17 @@ fn merge_summary(target: &mut TraceSummary, other: TraceSummary, max_spans: usiz
     target.start_ns = target.start_ns.min(other.start_ns);
     target.duration_ns = last_ns.saturating_sub(target.start_ns);
 
-    target.spans += other.spans;
-    target.errors += other.errors;
-    target.orphans += other.orphans;
-    target.matched.extend(other.matched);
-    target.matched.truncate(max_spans);
-    target.matched_total += other.matched_total;
+    combine(&mut target.spans, other.spans);
+    combine(&mut target.errors, other.errors);
+    combine(&mut target.orphans, other.orphans);
+    combine(&mut target.matched_total, other.matched_total);
+    add_matched_spans(&mut target.matched, other.matched, max_spans);
 
     for (name, spans, errors) in other.services {
         match target.services.iter_mut().find(|(service_name, ..)| *service_name == name) {
             Some((_, total_spans, total_errors)) => {
-                *total_spans += spans;
-                *total_errors += errors;
+                combine(total_spans, spans);
+                combine(total_errors, errors);
             }
             None => target.services.push((name, spans, errors)),
         }
@@ -235,13 +251,30 @@ fn merge_summary(target: &mut TraceSummary, other: TraceSummary, max_spans: usiz
     for set in other.sets {
         match target.sets.iter_mut().find(|existing| existing.attributes == set.attributes) {
             Some(SpanSet { spans: matched_spans, total, .. }) => {
-                matched_spans.extend(set.spans);
-                matched_spans.truncate(max_spans);
-                *total += set.total;
+                add_matched_spans(matched_spans, set.spans, max_spans);
+                combine(total, set.total);
             }
             None => target.sets.push(set),
         }
     }
+}
+
+/// The ID, start and duration of a span.
+type SpanKey = ([u8; 8], u64, u64);
+
+fn span_key(span: &MatchedSpan) -> SpanKey {
+    (span.span_id, span.start_ns, span.duration_ns)
+}
+
+fn listed_spans(trace: &TraceSummary) -> HashSet<SpanKey> {
+    trace.matched.iter().chain(trace.sets.iter().flat_map(|set| &set.spans)).map(span_key).collect()
+}
+
+fn add_matched_spans(target: &mut Vec<MatchedSpan>, mut other: Vec<MatchedSpan>, max_spans: usize) {
+    let known: HashSet<SpanKey> = target.iter().map(span_key).collect();
+    other.retain(|span| !known.contains(&span_key(span)));
+    target.extend(other);
+    target.truncate(max_spans);
 }
 
 #[cfg(test)]

@@ -32,6 +32,7 @@ pub fn build_lines_query(log: &LogExpr, range: LogRange, limit: u32, forward: bo
         limit,
         forward,
         cursor: None,
+        arrived: None,
     }
 }
 

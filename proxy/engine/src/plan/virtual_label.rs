@@ -92,6 +92,11 @@ pub enum Labeling {
     /// The label is inserted into the keys of span series. There is one flag for each `by` attribute of the
     /// original query, which is set if the attribute is the label.
     SpanGroups(Vec<bool>),
+    /// Like [`Labeling::LabelSets`], for a search that groups by the label. Each spanset also gets the value, at these
+    /// positions among its attributes and with these names.
+    SpansetGroups(Vec<(usize, String)>),
+    /// The label becomes one of the attributes that `compare()` counts.
+    Comparison,
 }
 
 /// Rewrites `body` for `source`. Returns `None` if the query's matchers exclude the source.

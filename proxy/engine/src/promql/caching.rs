@@ -102,7 +102,7 @@ fn estimate_entry_bytes(columns: &[SeriesColumn]) -> u64 {
 
 /// Returns how far before a step `expr` reads samples, or `None` if the value at a step can also depend on
 /// later samples or on the range of the query.
-fn history_ms(expr: &Expr, lookback_ms: i64) -> Option<i64> {
+pub(super) fn history_ms(expr: &Expr, lookback_ms: i64) -> Option<i64> {
     sum_history_ms(expr, &|kind| match kind {
         ExprKind::VectorSelector(selector) => offset_ms(selector)?.checked_add(lookback_ms),
         ExprKind::MatrixSelector(matrix) => {

@@ -50,6 +50,11 @@ fn find_rows<'a>(
     by_table.map(move |columns| columns[0].table.find_rows(resource, range))
 }
 
+/// Returns whether any table of `columns` has a row for `resource` in `range`.
+pub(super) fn has_rows(columns: &[TagColumn], resource: &ResourceIdentity, range: CatalogQuery) -> bool {
+    find_rows(columns, resource, range).any(|rows| !rows.is_empty())
+}
+
 /// Estimates the memory size of the timelines of `entries`, without building them. It grows with the product
 /// of a resource's label sets and its rows, which no other limit bounds.
 pub(super) fn estimate_timeline_bytes(

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use tricord_fragment::log::{LogStreamsQuery, StreamDetail};
-use tricord_logql::ast::{self as logql, LabelFilter, LabelSelector, LabelValue, MetricExpr, Stage};
+use tricord_logql::ast::{self as logql, LabelFilter, MetricExpr};
 use tricord_model::{Matcher, TAG_PREFIX, selected_tag_info_metric};
 use tricord_promql::ast::{Expr, ExprKind};
 
@@ -86,7 +86,11 @@ impl TagMentions {
                 range.grouping.iter().for_each(|grouping| self.add_all(&grouping.labels));
                 if let Some(unwrap) = &range.unwrap {
                     self.add(&unwrap.label);
-                    unwrap.filters.iter().for_each(|filter| self.add_label_filter(filter));
+                    unwrap
+                        .filters
+                        .iter()
+                        .flat_map(LabelFilter::referenced_labels)
+                        .for_each(|name| self.add(name));
                 }
             }
             MetricExpr::Vector(vector) => {
@@ -111,41 +115,7 @@ impl TagMentions {
 
     fn add_log(&mut self, log: &logql::LogExpr) {
         self.add_selector(&log.matchers);
-        for stage in &log.stages {
-            match stage {
-                Stage::Label(filter) => self.add_label_filter(filter),
-                Stage::LineFormat(template) => self.add_words(template),
-                Stage::LabelFormat(formats) => {
-                    for format in formats {
-                        let (LabelValue::Rename(source) | LabelValue::Template(source)) = &format.value;
-                        self.add_words(source);
-                    }
-                }
-                Stage::Drop(selectors) | Stage::Keep(selectors) => {
-                    for selector in selectors {
-                        match selector {
-                            LabelSelector::Name(name) => self.add(name),
-                            LabelSelector::Matching(matcher) => self.add(&matcher.name),
-                        }
-                    }
-                }
-                Stage::Line(_) | Stage::Parser(_) | Stage::Decolorize => {}
-            }
-        }
-    }
-
-    fn add_label_filter(&mut self, filter: &LabelFilter) {
-        match filter {
-            LabelFilter::Text(matcher) => self.add(&matcher.name),
-            LabelFilter::Number(label, ..)
-            | LabelFilter::Duration(label, ..)
-            | LabelFilter::Bytes(label, ..)
-            | LabelFilter::Ip { label, .. } => self.add(label),
-            LabelFilter::And(left, right) | LabelFilter::Or(left, right) => {
-                self.add_label_filter(left);
-                self.add_label_filter(right);
-            }
-        }
+        log.referenced_labels().into_iter().for_each(|name| self.add(name));
     }
 
     fn add_selector(&mut self, matchers: &[Matcher]) {

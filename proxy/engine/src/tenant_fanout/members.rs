@@ -1,22 +1,22 @@
 //! Runs the fragment of one tenant on the members of a federation, concurrently.
 
 use futures::future::{try_join, try_join_all};
-use tricord_fragment::{Fragment, FragmentBody};
+use tricord_fragment::sql::StoredTable;
+use tricord_fragment::{Fragment, FragmentBody, PartialBody};
 use tricord_model::Tenant;
 
 use super::{TenantFanout, combine_results, label_result};
 use crate::error::Error;
 use crate::federation::{
-    FederatedQuery, Member, MemberClient, MemberError, MemberKind, MemberRequest, has_signal, needs_tricord,
+    FederatedQuery, Member, MemberClient, MemberError, MemberKind, MemberRequest, SkippedMemberPolicy,
+    has_signal, needs_tricord,
 };
+use crate::merge::span_copies::remove_span_copies;
 use crate::plan::virtual_label::stored::split_by_stored_label;
-use crate::plan::virtual_label::{
-    CLUSTER_LABEL, LabeledSource, SourceFragment, needs_whole_traces, rewrite_fragment,
-};
+use crate::plan::virtual_label::{CLUSTER_LABEL, LabeledSource, SourceFragment, rewrite_fragment};
 use crate::scatter::{MemberGap, MissingShard, ScatterResult, ShardSelection, describe_missing};
 
-const SPLIT_TRACES_WARNING: &str = "each cluster evaluates structural operators, spanset aggregates and \
-    trace-level conditions on its own part of a trace, so the result can be wrong for traces that cross clusters";
+const SPAN_COPIES_WARNING: &str = "a span that was sent to several clusters counts once for each of them";
 
 /// Runs `body` on the local cluster and on the remote members of `tenant` that the query does not exclude.
 pub(super) async fn fetch_members(
@@ -46,9 +46,10 @@ pub(super) async fn fetch_members(
 
     let mut remote_runs = Vec::new();
     let mut clusters_with_traces = usize::from(!local_name.is_empty() && query.is_selected(local_name));
+    let has_local_positions = matches!(&body, FragmentBody::LogLines(lines) if lines.arrived.is_some());
     for (position, member) in members().enumerate() {
         let Some(client) = member.client.as_deref() else { continue };
-        if !query.reads(member) || !has_signal(member.kind, &body) {
+        if has_local_positions || !query.reads(member) || !has_signal(member.kind, &body) {
             continue;
         }
         clusters_with_traces += usize::from(matches!(member.kind, MemberKind::Tricord | MemberKind::Tempo));
@@ -73,14 +74,31 @@ pub(super) async fn fetch_members(
         }
     }
 
-    if clusters_with_traces > 1 && needs_whole_traces(&body) {
-        query.warn(SPLIT_TRACES_WARNING.to_owned());
+    if clusters_with_traces > 1 {
+        fanout.warn_about_split_traces(&body, "cluster");
     }
 
     // The remote requests start first, because a local fragment may run on this thread.
     let (remote, mut results) = try_join(try_join_all(remote_runs), try_join_all(local_runs)).await?;
     results.extend(remote);
-    Ok(combine_results(results, &body))
+    if clusters_with_traces > 1 && results.iter().filter(|result| counts_spans(&body, result)).count() > 1 {
+        fanout.context.warn(SPAN_COPIES_WARNING);
+    }
+
+    let mut combined = combine_results(results, &body);
+    remove_span_copies(&mut combined.partials);
+    Ok(combined)
+}
+
+/// Returns whether `result` has aggregates or rows of spans, in which copies cannot be recognized.
+fn counts_spans(body: &FragmentBody, result: &ScatterResult) -> bool {
+    result.partials.iter().any(|partial| match (&partial.body, body) {
+        (PartialBody::SpanSeries(states), _) => states.keys().next().is_some(),
+        (PartialBody::Sql(rows), FragmentBody::Sql(sql)) => {
+            sql.scan.table == StoredTable::Spans && !rows.streams.is_empty()
+        }
+        _ => false,
+    })
 }
 
 /// Runs a rewritten fragment on a remote member. A member that does not respond is reported as missing.
@@ -99,12 +117,22 @@ async fn fetch_remote(
         ..ScatterResult::default()
     };
     if query.skips_remote_members() {
-        return Ok(without_data(MemberGap::Skipped));
+        return match query.skipped_member_policy {
+            SkippedMemberPolicy::Missing => Ok(without_data(MemberGap::Skipped)),
+            SkippedMemberPolicy::Warn => {
+                context.warn(describe_missing(&without_data(MemberGap::Skipped).missing));
+                Ok(ScatterResult::default())
+            }
+            SkippedMemberPolicy::Reject => Err(Error::BadData(format!(
+                "the result depends on cluster {name}, but tag tables apply only to the local cluster; select \
+                 the local cluster with a __cluster__ matcher"
+            ))),
+        };
     }
     let needs_tricord = needs_tricord(&body);
     if needs_tricord && member.kind != MemberKind::Tricord {
         // The member's data is never part of a SQL table, so the result is not partial.
-        query.warn(format!("the result does not include cluster {name}, which is not a Tricord cluster"));
+        context.warn(format!("the result does not include cluster {name}, which is not a Tricord cluster"));
         return Ok(ScatterResult::default());
     }
 
@@ -149,7 +177,14 @@ async fn fetch_remote(
     if response.is_incomplete {
         response.missing.push(MissingShard::from_member(name, MemberGap::Incomplete));
     }
-    response.warnings.iter().for_each(|warning| query.warn(format!("cluster {name}: {warning}")));
+    response.warnings.iter().for_each(|warning| context.add_member_warning(name.as_str(), warning));
+
+    // Entry points often list each other, and then cover each other's members.
+    let is_listed =
+        |other: &str| query.federation().members_for(tenant).any(|member| member.name.as_str() == other);
+    if let Some(other) = response.omitted_members.iter().find(|other| !is_listed(other)) {
+        context.warn(format!("cluster {name} is an entry point, but does not return the data of its own members, such as {other:.63}"));
+    }
 
     Ok(ScatterResult {
         partials: response.partials,

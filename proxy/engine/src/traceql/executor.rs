@@ -1,7 +1,9 @@
 //! Runs queries over spans on the data nodes and merges their partials.
 
 mod metrics;
+mod summaries;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
@@ -16,6 +18,7 @@ use tricord_model::{Signal, SpanRecord, TagMapping, TraceId};
 use tricord_traceql::ast::{Attribute, Scope};
 
 use crate::catalog::CatalogQuery;
+use crate::cluster_name::ClusterName;
 use crate::context::QueryContext;
 use crate::engine::Engine;
 use crate::error::Error;
@@ -37,6 +40,9 @@ const TRACE_MEMORY_DIVISOR: u64 = 4;
 const SEARCH_TAG_MARGIN_MS: i64 = 3_600_000;
 /// The resource attribute that names a span's service.
 pub const SERVICE_NAME: &str = "service.name";
+/// The warning for a result that counts stored spans in a time range that trace rules have sampled.
+pub const SAMPLING_NOTICE: &str = "the sampling rules have processed a part of this time range, so counts are \
+     estimated from the kept traces, and omit the traces of rules that keep none";
 
 /// A list that may be incomplete.
 pub struct PartialList<T> {
@@ -64,6 +70,18 @@ impl TraceSearchRequest {
             Self::Legacy(query) => executor.search(query).await,
         }
     }
+
+    /// Like [`Self::run`], for a caller that returns the summaries. They also cover the members of a federation in which
+    /// no span matches.
+    #[tricord_runtime::boxed_future]
+    pub async fn summarize(
+        self,
+        executor: &TraceQueryExecutor<'_>,
+    ) -> Result<PartialList<TraceSummary>, Error> {
+        let mut found = self.run(executor).await?;
+        summaries::complete(&executor.session, &mut found.items, &found.missing).await;
+        Ok(found)
+    }
 }
 
 /// A trace, truncated if it exceeds the size limit.
@@ -72,13 +90,21 @@ pub struct LoadedTrace {
     pub spans: Vec<SpanRecord>,
     /// The number of omitted spans.
     pub omitted_spans: u64,
+    /// The clusters in which sampling dropped spans of the trace. `None` is the local cluster.
+    sampled_out_in: BTreeSet<Option<ClusterName>>,
 }
 
 impl LoadedTrace {
-    /// Returns a warning if the trace is truncated.
+    /// Returns a warning if the trace is truncated, or if sampling dropped a part of it.
     pub fn warning(&self) -> Option<String> {
-        let Self { spans, omitted_spans } = self;
-        (*omitted_spans > 0).then(|| {
+        let Self { spans, omitted_spans, sampled_out_in } = self;
+        let id = spans.first().map(|span| span.trace_id);
+        let dropped = sampled_out_in.iter().filter_map(|cluster| {
+            let place = cluster.map(|name| format!(" in cluster {name}")).unwrap_or_default();
+            Some(format!("partial result: the sampling rules{place} dropped a part of trace {}", id?))
+        });
+
+        let truncated = (*omitted_spans > 0).then(|| {
             let total = spans.len() as u64 + omitted_spans;
             format!(
                 "partial result: the trace has {total} spans; returned the first {} and omitted \
@@ -86,7 +112,8 @@ impl LoadedTrace {
                  and memory_limit",
                 spans.len()
             )
-        })
+        });
+        truncated.into_iter().chain(dropped).reduce(|all, next| format!("{all}; {next}"))
     }
 }
 
@@ -99,7 +126,7 @@ pub struct TraceQueryExecutor<'a> {
     omitted_spans: AtomicU64,
     /// Whether a requested trace was dropped by sampling.
     is_sampled_out: AtomicBool,
-    /// Whether any series was extrapolated to account for spans that sampling dropped.
+    /// Whether any series counts the spans of a sampled time range.
     is_estimated: AtomicBool,
     /// Whether a data node stopped a TraceQL search or a tag list at one of its own limits.
     is_truncated: AtomicBool,
@@ -162,7 +189,13 @@ impl<'a> TraceQueryExecutor<'a> {
         let is_truncated = scattered.partials.iter().any(|partial| partial.truncated);
         let total: u64 = scattered.calls.iter().map(|call| call.stats.spans).sum();
         let spans = merge::trace::merge_spans(scattered.partials)?;
-        if spans.is_empty() && scattered.calls.iter().any(|call| call.stats.is_sampled_out) {
+        let sampled_out_in: BTreeSet<_> = scattered
+            .calls
+            .iter()
+            .filter(|call| call.stats.is_sampled_out)
+            .map(|call| call.cluster)
+            .collect();
+        if spans.is_empty() && !sampled_out_in.is_empty() {
             self.is_sampled_out.store(true, Ordering::Relaxed);
         }
 
@@ -197,7 +230,7 @@ impl<'a> TraceQueryExecutor<'a> {
             )));
         }
         self.omitted_spans.fetch_add(omitted_spans, Ordering::Relaxed);
-        Ok((LoadedTrace { spans, omitted_spans }, scattered.resources))
+        Ok((LoadedTrace { spans, omitted_spans, sampled_out_in }, scattered.resources))
     }
 
     /// Returns `missing` plus the possibly stale shards from which traces were loaded.
@@ -217,17 +250,9 @@ impl<'a> TraceQueryExecutor<'a> {
         })
     }
 
-    /// Returns a message for the client if any series was extrapolated from sampled traces.
+    /// Returns a message for the client if any series may lack spans that sampling dropped.
     pub fn extrapolation_notice(&self) -> Option<&'static str> {
-        self.is_estimated.load(Ordering::Relaxed).then_some(
-            "part of this result is estimated: spans of traces that sampling kept were extrapolated to \
-             account for dropped traces",
-        )
-    }
-
-    /// Returns the warnings about the members of a federation, other than missing members.
-    pub fn federation_warning(&self) -> Option<String> {
-        self.session.context.federation_warnings().into_iter().reduce(|all, next| format!("{all}; {next}"))
+        self.is_estimated.load(Ordering::Relaxed).then_some(SAMPLING_NOTICE)
     }
 
     /// Returns whether a TraceQL search stopped at the limit of scanned spans, or a tag list is incomplete.

@@ -31,6 +31,10 @@ pub(super) async fn execute(
     query: &LogStreamsQuery,
 ) -> Result<Partial, Error> {
     let selectors = format_selectors(&query.matchers)?;
+    if matches!(query.detail, StreamDetail::Totals | StreamDetail::Sums(_)) {
+        session.warn("Loki estimates sizes and line counts from its index");
+    }
+
     match &query.detail {
         StreamDetail::Labels => {
             let streams = fetch_streams(session, query, &selectors).await?;

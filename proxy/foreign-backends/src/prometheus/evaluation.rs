@@ -13,7 +13,8 @@ use tricord_promql::parser::{ParserOptions, parse};
 use tricord_promql::storage::{SelectRequest, Storage, StorageError};
 use tricord_promql::value::{EvalGrid, SeriesColumn};
 
-use super::samples::{RawSeries, SampleReader, Selection};
+use super::replicas::ReplicaReader;
+use super::samples::{RawSeries, Selection};
 use crate::error::Error;
 use crate::session::BackendSession;
 
@@ -128,7 +129,7 @@ pub(super) async fn evaluate_from_samples(
     session: &mut BackendSession<'_>,
     prepared: &Arc<PreparedFragment>,
 ) -> Result<Partial, Error> {
-    let (mut reader, mut fetched) = (SampleReader::default(), Vec::new());
+    let (mut reader, mut fetched) = (ReplicaReader::default(), Vec::new());
     loop {
         let prepared = Arc::clone(prepared);
         let storage = PrefetchedStorage { fetched, missing: RefCell::default() };

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use futures::FutureExt;
 use http::StatusCode;
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -24,7 +25,8 @@ pub(super) async fn label_names(
     session: &mut BackendSession<'_>,
     query: &LabelQuery,
 ) -> Result<Partial, Error> {
-    let names = fetch_list(session, with_filter(ApiRequest::post_form("/api/v1/labels"), query)).await?;
+    let names =
+        fetch_from_replicas(session, with_filter(ApiRequest::post_form("/api/v1/labels"), query)).await?;
     session.list_partial(names, query.limit, PartialBody::Names).await
 }
 
@@ -34,8 +36,26 @@ pub(super) async fn label_values(
     query: &LabelQuery,
 ) -> Result<Partial, Error> {
     let request = ApiRequest::get(format!("/api/v1/label/{}/values", escape_label_name(name)));
-    let values = fetch_list(session, with_filter(request, query)).await?;
+    let values = fetch_from_replicas(session, with_filter(request, query)).await?;
     session.list_partial(values, query.limit, PartialBody::Names).await
+}
+
+/// Concatenates the lists of all replicas, because each lacks the series that existed only during its gaps.
+async fn fetch_from_replicas<T: DeserializeOwned + Send + 'static>(
+    session: &mut BackendSession<'_>,
+    request: ApiRequest,
+) -> Result<Vec<T>, Error> {
+    let mut reads = Vec::new();
+    for mut replica in session.replica_sessions() {
+        let request = request.clone();
+        let read = async move {
+            let result = fetch_list::<T>(&mut replica, request).await;
+            replica.finish_read(result)
+        };
+        reads.push(read.boxed());
+    }
+    let lists = session.gather(reads).await?;
+    Ok(lists.into_iter().flatten().collect())
 }
 
 /// Adds the time range, and the selectors unless the query selects all series.
@@ -64,7 +84,7 @@ pub(super) fn series_request(query: &LabelQuery) -> ApiRequest {
 }
 
 pub(super) async fn series(session: &mut BackendSession<'_>, query: &LabelQuery) -> Result<Partial, Error> {
-    let series = fetch_list(session, series_request(query)).await?;
+    let series = fetch_from_replicas(session, series_request(query)).await?;
     session.list_partial(series, query.limit, PartialBody::Series).await
 }
 

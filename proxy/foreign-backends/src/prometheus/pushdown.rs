@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use http::StatusCode;
+use serde::Deserialize;
 use tricord_fragment::{Partial, PartialBody, QueryLimits};
 use tricord_model::Labels;
 use tricord_promql::ast::{AggregateOp, AtModifier, Duration, Expr, ExprKind, RangeMode, VectorSelector};
@@ -16,7 +17,7 @@ use super::params::format_time;
 use crate::envelope::{MAX_STEPS_PER_REQUEST, ResultSeries, parse_result, to_labels};
 use crate::error::Error;
 use crate::request::ApiRequest;
-use crate::session::{BackendSession, check_bytes, check_series};
+use crate::session::{BackendSession, check_bytes, check_series, parse_version};
 
 /// Prometheus' default lookback delta. Versions before 2.43 silently ignore the `lookback_delta` parameter.
 const DEFAULT_LOOKBACK_MS: i64 = 300_000;
@@ -25,6 +26,20 @@ const COUNT_LABEL: &str = "__tricord_count__";
 
 /// One value per step for each series.
 type ColumnMap = BTreeMap<Labels, Vec<f64>>;
+
+/// The build information or the flags of a server.
+#[derive(Default, Deserialize)]
+struct StatusPage {
+    data: StatusData,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default)]
+struct StatusData {
+    version: String,
+    #[serde(rename = "query.lookback-delta")]
+    lookback_delta: String,
+}
 
 /// Returns the fragment's partial, or `None` if the fragment must be evaluated from raw samples.
 pub(super) async fn try_execute(
@@ -47,8 +62,32 @@ pub(super) async fn try_execute(
             None => return Ok(None),
         }
     }
+    warn_about_semantics(session, &prepared.expr).await?;
+
     let prepared = Arc::clone(prepared);
     tricord_runtime::blocking(move || build_partial(&prepared, columns)).await.map(Some)
+}
+
+/// Warns if the backend's version evaluates `expr` differently than Prometheus 3. VictoriaMetrics reports version 2.
+async fn warn_about_semantics(session: &mut BackendSession<'_>, expr: &Expr) -> Result<(), Error> {
+    let info: StatusPage = session.fetch_status("/api/v1/status/buildinfo").await?;
+    let version = parse_version(&info.data.version);
+    if version < Some((3, 0)) && has_range(expr) {
+        session.warn("the server is not Prometheus 3, so functions of a range can differ slightly; set pushdown: false");
+    }
+
+    if version.is_some_and(|version| version < (2, 43)) {
+        let flags: StatusPage = session.fetch_status("/api/v1/status/flags").await?;
+        if flags.data.lookback_delta != "5m" {
+            session.warn("the server may use its own lookback delta instead of 5m; set pushdown: false");
+        }
+    }
+    Ok(())
+}
+
+fn has_range(expr: &Expr) -> bool {
+    matches!(expr.kind, ExprKind::MatrixSelector(_) | ExprKind::Subquery(_))
+        || expr.children().into_iter().any(has_range)
 }
 
 /// Returns the query for the backend, or `None` if the backend would evaluate it differently.

@@ -3,7 +3,7 @@
 //! Remote read is preferred, because it preserves staleness markers and native histograms. Servers without
 //! remote read are queried with a range selector.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
@@ -41,7 +41,7 @@ pub(super) struct Selection {
 pub(super) struct SampleReader {
     /// The backend's external labels, once they have been fetched.
     external_labels: Option<LabelMap>,
-    pub(super) samples: u64,
+    samples: u64,
     series: usize,
 }
 
@@ -62,13 +62,20 @@ impl SampleReader {
             None => fetch_external_labels(session).await?,
         };
         self.external_labels = Some(external_labels.clone());
-        let (series, samples) = match self.read_remote(session, &selection, external_labels).await? {
-            Some(result) => result,
-            None => self.read_range_selector(session, &selection).await?,
-        };
-        self.samples = samples;
-        self.series += series.len();
-        check_series(&session.limits, self.series)?;
+
+        let mut series = RawSeries::new();
+        for added in find_added_labels(session, &selection, &external_labels).await? {
+            let part = restrict_selection(&selection, &external_labels, &added)?;
+            let (found, samples) = match self.read_remote(session, &part, &external_labels, added).await? {
+                Some(result) => result,
+                None => self.read_range_selector(session, &part).await?,
+            };
+            self.samples = samples;
+            self.series += found.len();
+            check_series(&session.limits, self.series)?;
+            series.extend(found);
+        }
+        series.sort_by(|a, b| a.0.cmp(&b.0));
         Ok(series)
     }
 
@@ -77,14 +84,16 @@ impl SampleReader {
         SeriesCollector { range_ms, limits, samples: self.samples, bytes: 0, series: vec![], error: None }
     }
 
-    /// Returns the series and the new total of samples, or `None` if the backend has no remote read.
+    /// Returns the series without the `added` labels and the new total of samples, or `None` if the backend has no
+    /// remote read.
     async fn read_remote(
         &self,
         session: &mut BackendSession<'_>,
         selection: &Selection,
-        external_labels: LabelMap,
+        external_labels: &LabelMap,
+        added: LabelMap,
     ) -> Result<Option<(RawSeries, u64)>, Error> {
-        let matchers = protect_matchers(&selection.matchers, &external_labels)?;
+        let matchers = protect_matchers(&selection.matchers, external_labels)?;
         let body = encode_request(&[matchers], &selection.range_ms).map_err(Error::invalid_fragment)?;
         let request = ApiRequest::post_bytes("/api/v1/read", body)
             .header("content-type", "application/x-protobuf")
@@ -101,18 +110,12 @@ impl SampleReader {
         if body.is_empty() {
             return Ok(Some((vec![], self.samples)));
         }
-        let mut stored: Vec<Labels> = vec![];
-        if !external_labels.is_empty() {
-            let (start_ms, end_ms) = (*selection.range_ms.start(), *selection.range_ms.end());
-            let query = LabelQuery { matchers: vec![selection.matchers.clone()], start_ms, end_ms, limit: 0 };
-            stored = fetch_list(session, series_request(&query)).await?;
-        }
         let mut collector = self.collector(selection, session.limits);
         let decode = move || -> Result<(RawSeries, u64), Error> {
             if let Err(error) = read_response(&content_type, &body[..], &mut collector) {
                 return Err(collector.error.take().unwrap_or_else(|| Error::malformed(error)));
             }
-            remove_external_labels(&mut collector.series, &external_labels, stored);
+            remove_added_labels(&mut collector.series, &added);
             collector.finish()
         };
         // A few bytes of a chunk can hold thousands of samples.
@@ -129,6 +132,8 @@ impl SampleReader {
         let request =
             ApiRequest::post_form("/api/v1/query").param("query", query).param("time", format_time(end_ms));
         let response: Vec<ResultSeries> = fetch_result(session, request).await?;
+        session
+            .warn("the server has no remote read, so an ended series remains visible for the lookback delta");
         let mut collector = self.collector(selection, session.limits);
         let convert = move || -> Result<(RawSeries, u64), Error> {
             for series in response {
@@ -200,20 +205,50 @@ fn protect_matchers(matchers: &[Matcher], external_labels: &LabelMap) -> Result<
     matchers.iter().map(protect).collect::<Result<Vec<_>, _>>().map_err(Error::invalid_fragment)
 }
 
-/// Restores the `stored` label sets. A series may itself have a label that equals an external label, so the
-/// external labels cannot simply be dropped.
-fn remove_external_labels(series: &mut RawSeries, external_labels: &LabelMap, stored: Vec<Labels>) {
+/// Returns the distinct sets of external labels that the selected series do not store themselves. Remote read adds
+/// these labels, and can thus make different series equal, so each set needs its own request.
+async fn find_added_labels(
+    session: &mut BackendSession<'_>,
+    selection: &Selection,
+    external_labels: &LabelMap,
+) -> Result<BTreeSet<LabelMap>, Error> {
     if external_labels.is_empty() {
+        return Ok(BTreeSet::from([LabelMap::new()]));
+    }
+
+    let (start_ms, end_ms) = (*selection.range_ms.start(), *selection.range_ms.end());
+    let query = LabelQuery { matchers: vec![selection.matchers.clone()], start_ms, end_ms, limit: 0 };
+    let stored: Vec<Labels> = fetch_list(session, series_request(&query)).await?;
+
+    let mut sets = BTreeSet::new();
+    for labels in stored {
+        let mut added = external_labels.clone();
+        added.retain(|name, value| labels.get(name) != Some(value.as_str()));
+        sets.insert(added);
+    }
+    Ok(sets)
+}
+
+/// Restricts `selection` to the series that store all external labels except the `added` ones.
+fn restrict_selection(
+    selection: &Selection,
+    external_labels: &LabelMap,
+    added: &LabelMap,
+) -> Result<Selection, Error> {
+    let mut matchers = selection.matchers.clone();
+    for (name, value) in external_labels {
+        let op = if added.contains_key(name) { MatchOp::NotEqual } else { MatchOp::Equal };
+        matchers.push(Matcher::new(name, op, value).map_err(Error::invalid_fragment)?);
+    }
+    Ok(Selection { matchers, range_ms: selection.range_ms.clone() })
+}
+
+fn remove_added_labels(series: &mut RawSeries, added: &LabelMap) {
+    if added.is_empty() {
         return;
     }
-    let strip = |labels: &Labels| {
-        labels.filtered(|name| external_labels.get(name).map(String::as_str) != labels.get(name))
-    };
-    let stored: BTreeMap<Labels, Labels> =
-        stored.into_iter().map(|labels| (strip(&labels), labels)).collect();
     for (labels, _) in series {
-        let stripped = strip(labels);
-        *labels = stored.get(&stripped).cloned().unwrap_or(stripped);
+        *labels = labels.filtered(|name| added.get(name).map(String::as_str) != labels.get(name));
     }
 }
 

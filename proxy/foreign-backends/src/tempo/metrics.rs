@@ -149,8 +149,8 @@ fn build_count_query(text: &str) -> Result<(String, Metric), Error> {
     };
     let metric = Metric::clone(metric);
 
-    // Tempo's buckets are powers of two.
-    query.hints.retain(|(name, _)| name != "precise");
+    // Tempo's buckets are powers of two, and it selects spans by their start.
+    query.hints.retain(|(name, _)| name != "precise" && name != "by_end");
     query.hints.push(("exemplars".to_owned(), Value::Bool(false)));
     Ok((query.to_string(), metric))
 }

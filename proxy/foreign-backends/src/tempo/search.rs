@@ -13,7 +13,7 @@ use tricord_traceql::value::Value;
 
 use super::conditions::{to_attribute, to_filter};
 use super::json::{JobMetrics, JsonAttribute, mark_partial, parse_id, parse_number};
-use super::{EndCutoff, SearchRequests};
+use super::{EndCutoff, SearchRequests, to_end_ns};
 use crate::error::Error;
 use crate::request::ApiRequest;
 use crate::session::BackendSession;
@@ -121,8 +121,7 @@ async fn fetch_traces(
     cutoff: EndCutoff,
 ) -> Result<Vec<TraceSummary>, Error> {
     let (limit, span_limit, end_ns) = (query.limit as usize, query.spans_per_set as usize, query.end_ns);
-    let requested_end_ns = i64::try_from(end_ns).ok().filter(|end_ns| *end_ns > 0).unwrap_or(i64::MAX);
-    let readable_end_ns = cutoff.clamp_end_ns(session, requested_end_ns);
+    let readable_end_ns = cutoff.clamp_end_ns(session, to_end_ns(end_ns));
     // Tempo would replace a range that starts after the cutoff with an earlier one.
     if readable_end_ns < i64::try_from(query.start_ns).unwrap_or(i64::MAX) {
         return Ok(Vec::new());

@@ -16,6 +16,8 @@ use crate::session::BackendSession;
 const MAX_LIST_ITEMS: u64 = 10_000;
 /// Listing operations takes one request per service and span kind, so the number of services is limited.
 const MAX_OPERATION_SERVICES: usize = 20;
+pub(super) const TRUNCATION_WARNING: &str =
+    "Tempo may have truncated this list; shorten the time range or add a filter";
 const SPAN_KINDS: [&str; 6] = ["unspecified", "internal", "server", "client", "producer", "consumer"];
 
 #[derive(Default, Deserialize)]
@@ -116,6 +118,9 @@ async fn fetch_values(
 
     let mut values = BTreeSet::new();
     while let Some((_, response)) = requests.fetch_next::<ValuesResponse>(session).await? {
+        if response.tag_values.len() as u64 >= MAX_LIST_ITEMS {
+            session.warn(TRUNCATION_WARNING);
+        }
         values.extend(response.tag_values);
     }
     Ok(values)

@@ -31,7 +31,15 @@ fn line_backend(stored: Vec<(i64, &'static str, String)>) -> FakeBackend {
 
 fn lines_query(limit: u32, forward: bool, cursor: Option<LogCursor>) -> FragmentBody {
     let query = r#"{app=~".+"}"#.to_owned();
-    FragmentBody::LogLines(LogLinesQuery { query, start_ns: 0, end_ns: 100_000, limit, forward, cursor })
+    FragmentBody::LogLines(LogLinesQuery {
+        query,
+        start_ns: 0,
+        end_ns: 100_000,
+        limit,
+        forward,
+        cursor,
+        arrived: None,
+    })
 }
 
 async fn fetch_lines(backend: &FakeBackend, query: FragmentBody) -> LogLines {

@@ -114,9 +114,26 @@ async fn the_query_does_not_depend_on_the_top_level_grid_or_on_settings() {
 }
 
 #[tokio::test]
+async fn pushdown_reports_the_semantics_of_older_servers() {
+    for (version, expr, count) in [
+        ("3.1.0", "rate(up[1m])", 0),
+        ("2.55.1", "up", 0),
+        ("2.55.1", "rate(up[1m])", 1),
+        ("2.42.0", "up", 1),
+    ] {
+        let mut response = query_result("matrix", json!([]));
+        response["data"]["version"] = version.into();
+        response["data"]["query.lookback-delta"] = "1m".into();
+        let result =
+            FakeBackend::with_json(KIND, response).run(FragmentBody::Promql(promql(expr))).await.unwrap();
+        assert_eq!(result.warnings.len(), count, "{version} {expr}");
+    }
+}
+
+#[tokio::test]
 async fn long_grids_are_split_into_several_requests() {
     let backend = FakeBackend::new(KIND, |request| {
-        let time: f64 = format!("{}{}", request.param("time"), request.param("end")).parse().unwrap();
+        let time: f64 = format!("{}{}", request.param("time"), request.param("end")).parse().unwrap_or(0.0);
         ok(&query_result("matrix", json!([{ "metric": {}, "values": [[time, "1"]] }])))
     });
     let grid = EvalGrid { start_ms: 0, end_ms: 20_000_000, step_ms: 1000 };

@@ -147,6 +147,26 @@ async fn tag_values_have_their_type_and_the_attribute_is_escaped() {
     assert_eq!(backend.requests()[0].path, "/api/v2/search/tag/span.a%2Fb%3F/values");
 }
 
+#[tokio::test]
+async fn lists_report_what_tempo_omits() {
+    let values = json!([{ "type": "string", "value": "a".repeat(1_000_000) }]);
+    let mut backend = FakeBackend::with_json(KIND, json!({ "tagValues": values }));
+    backend.options.query_end_cutoff = Some(HumanDuration::from_secs(30));
+    let lookup = TraceqlValues {
+        attribute: "name".to_owned(),
+        query: String::new(),
+        start_ns: 0,
+        end_ns: 0,
+        limit: 0,
+    };
+
+    let result = backend.run(FragmentBody::TraceqlValues(lookup)).await.unwrap();
+    assert!(!result.is_incomplete);
+    for text in ["last 30s", "truncated", "only recent spans"] {
+        assert!(result.warnings.iter().any(|warning| warning.contains(text)), "{:?}", result.warnings);
+    }
+}
+
 fn metrics(query: &str) -> FragmentBody {
     let (query, step_ns) = (query.to_owned(), 10 * SECOND as i64);
     FragmentBody::TraceqlSeries(TraceqlSeries {
@@ -200,6 +220,8 @@ async fn evaluate(backend: &FakeBackend, query: &str, grid: StepGrid) -> (Vec<f6
         exemplars: 0,
     };
     let mut result = backend.run(FragmentBody::TraceqlSeries(series)).await.unwrap();
+    let ignores_hint = result.warnings.pop_if(|warning| warning.contains("ignores the hint precise"));
+    assert_eq!(ignores_hint.is_some(), query.contains("precise=true"));
     assert_eq!(result.is_incomplete, !result.warnings.is_empty());
 
     let PartialBody::SpanSeries(states) = result.partials.remove(0).body else { panic!() };

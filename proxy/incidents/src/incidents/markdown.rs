@@ -63,8 +63,7 @@ pub fn format_markdown(incident: &Incident) -> String {
         let [failed, added] = [format_percent(one.failed_share), format_seconds(one.added_seconds)];
         format!("| {} | {} | {failed} | {added} |", escape(&one.service.to_string()), escape(&one.endpoint))
     });
-    let heading =
-        "## Affected endpoints\n\n| Service | Endpoint | Failed requests | Added time |\n|---|---|---|---|";
+    let heading = "## Affected endpoints\n\n| Service | Endpoint | Failed or missing requests | Added time |\n|---|---|---|---|";
     push_section(&mut text, heading, affected);
 
     let findings = [&incident.cause].into_iter().chain(&incident.related);

@@ -116,7 +116,7 @@ impl IncidentSnapshots<'_> {
         }
 
         for expired in select_expired(existing, &store::load(&self.session()).await?, quota) {
-            snapshots::delete(self.engine, self.tenant, &expired.name).await?;
+            snapshots::discard(self.engine, self.tenant, &expired.id).await?;
             let text = "The snapshot was deleted to make room for that of a newer incident.";
             self.record(&|incident| incident.snapshot.as_ref() == Some(&expired.name), None, text).await?;
         }

@@ -57,7 +57,7 @@ impl History {
                 findings: findings.to_vec(),
                 checked: Vec::new(),
             };
-            assert_eq!(tracker::track(&mut self.0, &report, gaps), None);
+            tracker::track(&mut self.0, &report, gaps);
         }
     }
 
@@ -152,6 +152,7 @@ fn the_endpoint_with_the_most_failures_is_first() {
         service: ServiceId::default(),
         endpoint: name.to_owned(),
         failed_share,
+        missing_share: 0.0,
         added_seconds: 0.0,
     };
     let names = |history: &History| -> Vec<String> {
@@ -278,13 +279,13 @@ fn an_expected_problem_opens_an_incident_only_if_it_doubles_or_the_mark_ends() {
 }
 
 #[test]
-fn the_baseline_of_the_involved_services_is_frozen_for_a_day() {
+fn the_baseline_of_the_involved_services_is_frozen_while_the_incident_is_open() {
     let mut history = History::default();
     history.inspect(1..=1, &[harm("web pay", "errors", 0)]);
     let frozen = [10, 60, 1441].map(|minute| FrozenBaselines::new(&history.0, START_S + minute * 60));
     assert_eq!(
         frozen.map(|frozen| (frozen.of_services.len(), frozen.of_tenant)),
-        [(0, None), (2, None), (0, None)]
+        [(0, None), (2, None), (2, None)]
     );
 }
 
@@ -339,4 +340,48 @@ fn only_an_abrupt_problem_recovers_while_the_history_is_unreadable() {
         InspectionGaps { lacks_history: true, ..InspectionGaps::default() },
     );
     history.check(&["gradual errors open", "abrupt errors resolved"]);
+}
+
+#[test]
+fn findings_beyond_the_limit_share_one_incident_until_there_is_room() {
+    let down =
+        |index: i64| finding(FindingKind::Unavailable, &format!("service-{index}"), "down", index - 100);
+    let findings = Vec::from_iter((0..80).map(down));
+    let mut history = History::default();
+    history.inspect(1..=1, &findings[..79]);
+    history.inspect(2..=2, &findings);
+
+    let overflow = &history.0[50];
+    assert_eq!((history.0.len(), overflow.severity, overflow.related.len()), (51, Severity::Critical, 30));
+    assert!(
+        overflow.summary.contains("30 further problems. Newest first: service-79,"),
+        "{}",
+        overflow.summary
+    );
+
+    let before = serde_json::to_string(&history.0).unwrap();
+    history.inspect(3..=3, &findings);
+    assert_eq!(serde_json::to_string(&history.0).unwrap(), before);
+
+    history.inspect(4..=30, &findings[50..]);
+    let open = history.0.iter().filter(|incident| is_open(incident));
+    assert!(
+        open.map(|incident| &incident.cause.entity).eq(findings[50..].iter().map(|finding| &finding.entity))
+    );
+}
+
+#[test]
+fn a_resolved_silence_reopens_only_after_its_source_has_returned() {
+    let silence = |onset_minute| Finding {
+        check: "missing data".to_owned(),
+        ..finding(FindingKind::Silence, "pay", "missing data", onset_minute)
+    };
+    let mut history = History::default();
+    history.inspect(3..=3, &[silence(0)]);
+    apply_edit(&mut history.0[0], IncidentEdit::Resolve, &IncidentNote::default(), START_S + 240).unwrap();
+
+    history.inspect(5..=10, &[silence(0)]);
+    history.check(&["pay missing data resolved"]);
+    history.inspect(20..=20, &[silence(15)]);
+    history.check(&["pay missing data open"]);
 }

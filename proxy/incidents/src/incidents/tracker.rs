@@ -1,18 +1,17 @@
 //! Opens, updates and resolves incidents according to the findings of one inspection. It has no clock and does no I/O.
 
-use std::collections::BTreeSet;
-
 use tricord_api::types::causes::CauseConfidence;
 use tricord_api::types::incidents::{Incident, IncidentEvent, IncidentEventKind, IncidentStatus};
 use tricord_api::types::inspection::{Finding, FindingKind, InspectionReport, Severity};
+use tricord_correlation::causes::SILENCE_SYMPTOM;
 use tricord_correlation::definitions::ConditionDefinition;
 
 use super::is_open;
-use crate::frozen_baselines::MAX_BASELINE_AGE_S;
-use crate::inspection::{IncidentPause, is_total_outage};
+use super::overflow::{self, MAX_OPEN_INCIDENTS};
+use crate::inspection::{IncidentPause, is_silent_source, is_total_outage};
 use crate::matching::{
-    has_finding, is_expected, is_ongoing, is_related, is_repetition, is_same_problem, is_sustaining,
-    may_be_side_effect,
+    has_finding, is_expected, is_ongoing, is_related, is_repetition, is_same_entity, is_same_problem,
+    is_sustaining, may_be_side_effect,
 };
 
 /// An incident is resolved after its problem has been absent for this long.
@@ -25,14 +24,14 @@ const MIN_PREDICTION_SHIFT: f64 = 0.2;
 const MAX_HARM_DECLINE: f64 = 4.0;
 /// A cause that starts at least this long after its incident has its onset listed separately.
 const MIN_CAUSE_DELAY_S: i64 = 60;
-/// The most open incidents of each severity.
-const MAX_OPEN_INCIDENTS: usize = 50;
 const MAX_RELATED_FINDINGS: usize = 20;
 const MAX_AFFECTED: usize = 20;
 /// A timeline of this length gets no further entries about findings, changes or flapping.
 const MAX_EVENTS: usize = 200;
 /// A problem that took this long to find may show only in comparison with its history.
 const MIN_GRADUAL_DELAY_S: i64 = 5 * 60;
+/// The requests of a removed service are missed for up to this long, because the default baseline still has them.
+const MAX_MISSED_REQUESTS_S: i64 = 2 * 3600;
 
 /// The data that an inspection could not read.
 #[derive(Clone, Copy, Default)]
@@ -42,9 +41,18 @@ pub(super) struct InspectionGaps<'a> {
     pub(super) lacks_history: bool,
     /// The checks that need no history, however long they take.
     pub(super) conditions: &'a [ConditionDefinition],
+    /// The problems that were not found, although nothing shows that they have ended.
+    pub(super) unconfirmed: &'a [Finding],
 }
 
 impl InspectionGaps<'_> {
+    /// Returns whether an incident has a problem that has disappeared without evidence of recovery.
+    fn lacks_evidence(self, incident: &Incident) -> bool {
+        self.unconfirmed
+            .iter()
+            .any(|finding| has_finding(incident, finding) && is_sustaining(incident, finding))
+    }
+
     /// Returns whether the problem of an incident may continue although it was not found.
     fn may_hide(self, incident: &Incident) -> bool {
         let needs_history = matches!(incident.cause.kind, FindingKind::Harm | FindingKind::Anomaly)
@@ -132,6 +140,7 @@ fn set_cause(incident: &mut Incident, finding: &Finding) -> Finding {
         match known.find(|known| known.service == endpoint.service && known.endpoint == endpoint.endpoint) {
             Some(known) => {
                 known.failed_share = known.failed_share.max(endpoint.failed_share);
+                known.missing_share = known.missing_share.max(endpoint.missing_share);
                 known.added_seconds = known.added_seconds.max(endpoint.added_seconds);
             }
             None if count < MAX_AFFECTED => incident.affected.push(endpoint.clone()),
@@ -217,12 +226,10 @@ fn update_status(incident: &mut Incident, findings: &[&Finding], time_s: i64) {
         None => {
             let recovered_s =
                 findings.iter().filter_map(|finding| finding.recovered_s).max().unwrap_or(time_s);
-            let text = match time_s - incident.onset_s {
-                _ if incident.cause.kind == FindingKind::Silence => {
-                    "The source sends data again, or counts as removed after an hour of silence."
-                }
-                ..MAX_BASELINE_AGE_S => "The problem is no longer found.",
-                _ => "The problem is no longer found. After a day, a changed level counts as normal.",
+            let text = if is_silent_source(&incident.cause) {
+                "The source sends data again, or its silence is explained."
+            } else {
+                "The problem is no longer found."
             };
             incident.recovered_s = Some(recovered_s);
             add_event(incident, time_s, IncidentEventKind::Recovered, text, "");
@@ -271,16 +278,71 @@ fn deserves_incident(finding: &Finding, incidents: &[Incident], time_s: i64) -> 
         && !incidents.iter().any(|incident| is_recorded(incident) || may_be_side_effect(incident, finding))
 }
 
-/// Applies the findings of an inspection. Returns a warning if some of them got no incident.
-pub(super) fn track(
+/// Returns whether a user has resolved an incident about the silence that a finding shows. Nothing else can confirm that its
+/// source was removed on purpose.
+fn is_dismissed(incident: &Incident, finding: &Finding, time_s: i64) -> bool {
+    let Some(resolved_s) = incident.resolved_s.filter(|_| incident.recovered_s.is_none()) else {
+        return false;
+    };
+    let is_same_silence = if is_silent_source(finding) {
+        finding.onset_s <= Some(resolved_s)
+    } else {
+        finding.symptom == SILENCE_SYMPTOM && time_s - resolved_s < MAX_MISSED_REQUESTS_S
+    };
+
+    let mut findings = [&incident.cause].into_iter().chain(&incident.related);
+    is_same_silence
+        && findings.any(|known| is_silent_source(known) && is_same_entity(&known.entity, &finding.entity))
+        && incident.timeline.iter().all(|event| event.kind != IncidentEventKind::Expected)
+}
+
+/// Opens, updates or resolves the overflow of one severity. `skipped` are the findings that got no incident of their own.
+fn track_overflow(
     incidents: &mut Vec<Incident>,
     report: &InspectionReport,
     gaps: InspectionGaps<'_>,
-) -> Option<String> {
+    severity: Severity,
+    skipped: &[&Finding],
+) {
+    let time_s = report.window.end_ms / 1000;
+    let found = Vec::from_iter(skipped.iter().copied().filter(|finding| finding.severity == severity));
+    let is_incomplete = gaps.lacks_current_data || gaps.lacks_requests;
+    if found.is_empty() && is_incomplete {
+        return;
+    }
+
+    let may_continue =
+        |known: &Finding| is_incomplete || gaps.unconfirmed.iter().any(|one| is_same_problem(one, known));
+    let index =
+        incidents.iter().position(|one| one.is_overflow() && is_open(one) && one.severity == severity);
+    let known = index.map_or(&[][..], |index| incidents[index].related.as_slice());
+
+    match (index, overflow::collect(severity, &found, known, may_continue)) {
+        (None, None) => {}
+        (None, Some((cause, related))) => {
+            incidents.push(Incident { related, ..open_incident(&cause, report) })
+        }
+        (Some(index), _) if is_newer(&incidents[index], time_s) => {}
+        (Some(index), None) => update_status(&mut incidents[index], &[], time_s),
+        (Some(index), Some((cause, related))) => {
+            let incident = &mut incidents[index];
+            if incident.recovered_s.is_some() {
+                reopen(incident, &cause, time_s);
+            }
+            set_cause(incident, &cause);
+            incident.related = related;
+        }
+    }
+}
+
+/// Applies the findings of an inspection.
+pub(super) fn track(incidents: &mut Vec<Incident>, report: &InspectionReport, gaps: InspectionGaps<'_>) {
     let time_s = report.window.end_ms / 1000;
     let is_relevant = |finding: &&Finding| {
         finding.severity > Severity::Info
-            && !incidents.iter().any(|incident| is_expected(incident, finding, time_s))
+            && !incidents.iter().any(|incident| {
+                is_expected(incident, finding, time_s) || is_dismissed(incident, finding, time_s)
+            })
     };
     let mut findings: Vec<&Finding> = report.findings.iter().filter(is_relevant).collect();
     let lacks_data = findings.iter().copied().any(is_total_outage);
@@ -290,11 +352,14 @@ pub(super) fn track(
     let is_found =
         |incident: &Incident| findings.iter().any(|finding| is_same_problem(&incident.cause, finding));
     let mut assigned: Vec<Vec<&Finding>> = vec![Vec::new(); incidents.len()];
-    let mut skipped = BTreeSet::new();
+    let mut skipped: Vec<&Finding> = Vec::new();
 
     for finding in &findings {
         // An inspection of an earlier time does not change what later ones have found.
-        let mut candidates = incidents.iter().enumerate().filter(|(_, incident)| !is_newer(incident, time_s));
+        let mut candidates = incidents
+            .iter()
+            .enumerate()
+            .filter(|(_, incident)| !is_newer(incident, time_s) && !incident.is_overflow());
         let repeated = candidates.clone().find(|(_, incident)| is_repetition(incident, finding, time_s));
         let found = repeated.or_else(|| {
             candidates.find(|(_, incident)| is_related(incident, finding, is_found(incident), time_s))
@@ -305,14 +370,14 @@ pub(super) fn track(
             add_finding(&mut incidents[index], finding, has_cause, time_s);
             assigned[index].push(finding);
         } else if deserves_incident(finding, incidents, time_s) {
-            let open = incidents
-                .iter()
-                .filter(|incident| is_open(incident) && incident.severity == finding.severity);
+            let open = incidents.iter().filter(|incident| {
+                is_open(incident) && incident.severity == finding.severity && !incident.is_overflow()
+            });
             if open.count() < MAX_OPEN_INCIDENTS {
                 incidents.push(open_incident(finding, report));
                 assigned.push(vec![finding]);
             } else {
-                skipped.insert(&finding.entity);
+                skipped.push(finding);
             }
         }
     }
@@ -321,13 +386,17 @@ pub(super) fn track(
         findings.retain(|finding| is_sustaining(incident, finding));
         // Without data, nothing is known about the other problems.
         let is_unknown = (lacks_data || gaps.may_hide(incident)) && findings.is_empty();
-        if !is_unknown && !is_newer(incident, time_s) {
+        if !is_unknown
+            && !gaps.lacks_evidence(incident)
+            && !is_newer(incident, time_s)
+            && !incident.is_overflow()
+        {
             update_status(incident, &findings, time_s);
         }
     }
 
-    let count = skipped.len();
-    (count > 0).then(|| {
-        format!("{MAX_OPEN_INCIDENTS} incidents of one severity are open, so the findings of {count} more entities got none")
-    })
+    let gaps = InspectionGaps { lacks_current_data: gaps.lacks_current_data || lacks_data, ..gaps };
+    for severity in [Severity::Warning, Severity::Critical] {
+        track_overflow(incidents, report, gaps, severity, &skipped);
+    }
 }

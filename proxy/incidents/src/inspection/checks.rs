@@ -20,9 +20,9 @@ use super::abrupt::{BaselineLevels, MAX_REMAINING_TRAFFIC, SLOT_MS};
 use super::context::{InspectedResources, InspectionContext, WINDOW_MS};
 use super::indicator::Indicator;
 use super::seasonal::SeasonalComparison;
-use super::sources::{find_rare_metrics, list_sources};
+use super::sources::{find_rare_metrics, list_hosts, list_sources};
 use super::states::{EXPIRY_WARNING_MS, SATURATED_SHARE};
-use super::{InspectionRequest, conditions, error_logs, lower_severity, missing_data, pressure};
+use super::{InspectionRequest, conditions, error_logs, heartbeats, lower_severity, missing_data, pressure};
 use crate::{matching, store};
 
 const DOCUMENT_KIND: &str = "disabled-checks";
@@ -238,20 +238,22 @@ pub async fn list(
         ));
     }
 
-    let sends = |signal| {
-        list_sources(resources.directory.entries(), signal).iter().any(|source| source.entity == *entity)
-    };
+    let sends = |signal| list_sources(&context.sent, signal).iter().any(|source| source.entity == *entity);
     if sends(Some(Signal::Logs)) {
         checks.push(new_check(
             error_logs::CHECK_NAME,
             "The error lines triple, or a new error message lasts for 5 minutes.",
         ));
     }
-    if sends(None) {
+    if sends(None) || list_hosts(&context.sent, None).iter().any(|host| host.entity == *entity) {
         checks.push(new_check(
             missing_data::CHECK_NAME,
             "No data arrives for 2 minutes, and for much longer than usual.",
         ));
+    }
+    if heartbeats::load(&context).await?.iter().any(|(_, job)| heartbeats::job_entity(job) == *entity) {
+        checks.push(new_check(heartbeats::MISSED_CHECK, "No run ends within the period and grace time."));
+        checks.push(new_check(heartbeats::FAILED_CHECK, "The exit code of the last run is not 0."));
     }
     checks.extend(list_metric_checks(&context, entity).await?);
 

@@ -1,5 +1,6 @@
 //! The data that all checks of one inspection share.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
@@ -21,7 +22,7 @@ use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::CatalogEntry;
 use tricord_proxy_engine::summary_reuse::SummaryKey;
 
-use super::InspectionRequest;
+use super::{InspectionRequest, rule_results};
 use crate::frozen_baselines::FrozenBaselines;
 use crate::matching::{has_finding, is_open};
 
@@ -117,6 +118,8 @@ pub(super) struct InspectionContext<'a> {
     pub(super) session: &'a CorrelationSession<'a>,
     pub(super) request: &'a InspectionRequest,
     pub(super) resources: &'a InspectedResources,
+    /// The entries of `resources`, without the results of rules.
+    pub(super) sent: Cow<'a, [CatalogEntry]>,
     pub(super) incidents: &'a [Incident],
     /// The reader of the window.
     pub(super) reader: SystemReader<'a>,
@@ -142,6 +145,8 @@ impl<'a> InspectionContext<'a> {
     ) -> Result<Self, Error> {
         let window = resources.timeline.period();
         let reader = resources.reader(session, request).await?;
+        let sent =
+            rule_results::discount(session, resources.directory.entries(), history_of(window, None)).await?;
         let frozen = FrozenBaselines::new(incidents, window.end_ms / 1000);
 
         // With these steps, root cause analysis need not read the spans of the window again.
@@ -153,6 +158,7 @@ impl<'a> InspectionContext<'a> {
             session,
             request,
             resources,
+            sent,
             incidents,
             reader,
             window,
@@ -170,8 +176,7 @@ impl<'a> InspectionContext<'a> {
 
     /// Returns the resources that have sent data in the last `max_pause_ms`.
     pub(super) fn list_running(&self, max_pause_ms: i64) -> impl Iterator<Item = &CatalogEntry> {
-        let entries = self.resources.directory.entries().iter();
-        entries.filter(move |entry| {
+        self.sent.iter().filter(move |entry| {
             entry.last_seen_ms > self.window.end_ms - max_pause_ms && entry.is_original()
         })
     }

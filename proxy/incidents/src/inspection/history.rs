@@ -1,5 +1,6 @@
 //! The daily and weekly history of each service, from one cached summary per day.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use tricord_correlation::period::DAY_MS;
@@ -25,6 +26,7 @@ const BASELINE_SLOTS: usize = 9;
 /// The share of failures and the latency of fewer requests say little.
 pub(super) const MIN_SAMPLES: f64 = 20.0;
 const WEEK_DAYS: usize = 7;
+const WEEK_MS: i64 = WEEK_DAYS as i64 * DAY_MS;
 const HISTORY_DAYS: usize = 14;
 const MIN_DAYS: usize = 2;
 /// The history ends at this many consecutive days without requests.
@@ -33,8 +35,8 @@ const MAX_EMPTY_DAYS: usize = 3;
 const STEADY_FACTOR: f64 = 1.15;
 /// A value is abnormal if it is this much worse than ever at this time of the week, even if other hours are worse.
 const UNPRECEDENTED_FACTOR: f64 = 3.0;
-/// A lower rate varies too much for a loss of traffic to be found.
-const MIN_REQUESTS_PER_SECOND: f64 = 10.0 / 60.0;
+/// Low rates vary too much for a smaller loss of traffic to be a problem.
+const MIN_LOST_REQUESTS_PER_SECOND: f64 = 10.0 / 60.0;
 
 /// The indicators of one service in each slot of one day.
 struct ServiceDay {
@@ -104,6 +106,8 @@ async fn load_day(context: &InspectionContext<'_>, end_ms: i64) -> Result<Arc<[S
 pub(super) struct RequestHistory {
     /// Yesterday is first.
     days: Vec<Arc<[ServiceDay]>>,
+    /// For a service with an incident, the same weekdays from before the problem. They replace the first of `days`.
+    substitutes: BTreeMap<ServiceId, Vec<Arc<[ServiceDay]>>>,
     /// The slot of the day at which the window ends.
     slot: usize,
 }
@@ -124,8 +128,24 @@ impl RequestHistory {
             days.push(load_day(context, end_ms).await?);
         }
 
+        let mut substitutes = BTreeMap::new();
+        for (service, baseline) in &context.frozen.of_services {
+            let mut earlier: Vec<Arc<[ServiceDay]>> = Vec::new();
+            for age in 0..days.len() as i64 {
+                let end_ms = midnight_ms - age * DAY_MS;
+                if end_ms <= baseline.end_ms {
+                    break;
+                }
+
+                let end_ms = baseline.end_ms - (baseline.end_ms - end_ms).rem_euclid(WEEK_MS);
+                let has_expired = end_ms - DAY_MS < horizon_ms;
+                earlier.push(if has_expired { Arc::default() } else { load_day(context, end_ms).await? });
+            }
+            substitutes.insert(service.clone(), earlier);
+        }
+
         let slot = (context.settled_time_ms(SLOT_MS) - midnight_ms) / SLOT_MS;
-        Ok(Self { days, slot: slot as usize })
+        Ok(Self { days, substitutes, slot: slot as usize })
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -133,8 +153,12 @@ impl RequestHistory {
     }
 
     pub(super) fn get(&self, service: &ServiceId, indicator: Indicator) -> IndicatorHistory {
+        // A substitute may precede the service, which would look like a day without traffic.
+        let substitutes = self.substitutes.get(service).filter(|_| indicator != Indicator::Traffic);
+        let substitutes = substitutes.map_or(&[][..], Vec::as_slice);
+
         let mut values = Vec::new();
-        for day in self.days.iter().rev() {
+        for day in substitutes.iter().chain(&self.days[substitutes.len()..]).rev() {
             let own = day.binary_search_by(|one| one.service.cmp(service)).ok().map(|index| &day[index]);
             match own {
                 // The service did not exist before its first slot, which is incomplete.
@@ -222,6 +246,18 @@ impl IndicatorHistory {
         Some(daily.max(last_week.min(week_before)))
     }
 
+    /// Returns the failures or the latency up to which a peak like those of two earlier days is normal, and up to which it
+    /// is not critical. Both are 0 without such peaks.
+    pub(super) fn familiar_limits(&self, usual: f64) -> [f64; 2] {
+        let mut peaks = self.daily_worst();
+        peaks.retain(|peak| *peak > MIN_SLOWDOWN_FACTOR * usual);
+        peaks.sort_by(|a, b| b.total_cmp(a));
+
+        let limit = peaks.get(1).map_or(0.0, |peak| MIN_FACTOR * peak);
+        let [max_rise, max_critical_rise] = self.indicator.max_familiar_rises();
+        [limit.min(usual + max_rise), (2.0 * limit).min(usual + max_critical_rise)]
+    }
+
     /// Returns whether a latency or a rate like `value` has lasted since this time yesterday, so that it counts as normal.
     pub(super) fn is_established(&self, range: NormalRange, value: f64) -> bool {
         let since =
@@ -249,10 +285,11 @@ impl IndicatorHistory {
             let usual = usual.min(last_week.max(week_before));
             let limit = (MAX_REMAINING_TRAFFIC * usual)
                 .min(typical_worst / MIN_FACTOR)
-                .max(worst_of_week / UNPRECEDENTED_FACTOR);
+                .max(worst_of_week / UNPRECEDENTED_FACTOR)
+                .min(usual - MIN_LOST_REQUESTS_PER_SECOND);
 
             let critical_limit = limit.min(typical_worst / UNPRECEDENTED_FACTOR);
-            return (usual >= MIN_REQUESTS_PER_SECOND).then_some(NormalRange {
+            return (usual >= MIN_LOST_REQUESTS_PER_SECOND).then_some(NormalRange {
                 usual,
                 limit,
                 critical_limit,
@@ -271,6 +308,12 @@ impl IndicatorHistory {
         if !worst_of_week.is_nan() {
             limit = limit.min((UNPRECEDENTED_FACTOR * worst_of_week).max(critical_level));
         }
-        Some(NormalRange { usual, limit, critical_limit })
+
+        let [familiar_limit, familiar_critical_limit] = self.familiar_limits(usual);
+        Some(NormalRange {
+            usual,
+            limit: limit.max(familiar_limit),
+            critical_limit: critical_limit.max(familiar_critical_limit),
+        })
     }
 }

@@ -7,7 +7,8 @@ use std::collections::BTreeMap;
 
 use tricord_api::types::inspection::{Finding, Severity};
 use tricord_correlation::causes::SILENCE_SYMPTOM;
-use tricord_correlation::period::{DAY_MS, MINUTE_MS};
+use tricord_correlation::period::{DAY_MS, MAX_SCRAPE_INTERVAL_MS, MINUTE_MS};
+use tricord_promql::value::EvalGrid;
 use tricord_proxy_engine::Error;
 
 use super::context::{InspectionContext, MIN_DEAD_MS};
@@ -19,6 +20,9 @@ const DOCUMENT_NAME: &str = "ends";
 const MAX_DETECTION_DELAY_MS: i64 = 35 * MINUTE_MS;
 /// A silence is recorded from this age on, which is shortly before it could be mistaken for an import.
 const MIN_RECORDED_MS: i64 = 25 * MINUTE_MS;
+/// Selects the series that Tricord keeps writing for a tenant with rules, pushed groups or heartbeats.
+const OWN_SERIES: &str =
+    r#"{__name__=~"tricord_rule_group_completed|push_time_seconds|heartbeat_period_seconds"}"#;
 
 /// The start of each silence, with the time at which it was recognized as an import, if it was. Both are Unix milliseconds.
 type SilenceRecords = BTreeMap<i64, Option<i64>>;
@@ -36,6 +40,14 @@ pub(super) fn discount_backlog(context: &InspectionContext<'_>, findings: &mut [
     }
 }
 
+/// Returns whether Tricord writes for the tenant, as it did at `since_ms`. The tenant then seems active without any sender.
+async fn has_own_writes(context: &InspectionContext<'_>, since_ms: i64) -> Result<bool, Error> {
+    let query = format!("group({OWN_SERIES}) and group({OWN_SERIES} @ {})", since_ms / 1000);
+    let grid = EvalGrid::instant(context.request.now_ms);
+    let series = context.session.evaluate_promql_with_lookback(&query, grid, MAX_SCRAPE_INTERVAL_MS).await?;
+    Ok(!series.is_empty())
+}
+
 /// Lowers the findings about missing data to `info` if an import explains them.
 pub(super) async fn discount(context: &InspectionContext<'_>, findings: &mut [Finding]) -> Result<(), Error> {
     let time_ms = context.window.end_ms;
@@ -48,18 +60,14 @@ pub(super) async fn discount(context: &InspectionContext<'_>, findings: &mut [Fi
     };
 
     let silences = Vec::from_iter(findings.iter_mut().filter(is_long_silence));
-    if silences.is_empty() {
-        return Ok(());
-    }
+    let Some(since_ms) = silences.first().map(|finding| onset_ms(finding)) else { return Ok(()) };
 
     let may_be_import = match context.request.ingestion {
         IngestionState::Unknown => false,
-        IngestionState::Receiving => context
-            .resources
-            .directory
-            .entries()
-            .iter()
-            .all(|entry| !entry.is_original() || entry.last_seen_ms < overdue_ms),
+        IngestionState::Receiving => {
+            context.sent.iter().all(|entry| !entry.is_original() || entry.last_seen_ms < overdue_ms)
+                && !has_own_writes(context, since_ms).await?
+        }
         IngestionState::Monitored => true,
     };
 
@@ -68,7 +76,8 @@ pub(super) async fn discount(context: &InspectionContext<'_>, findings: &mut [Fi
     let mut records = stored.clone();
     for finding in silences {
         let start_ms = onset_ms(finding);
-        let is_open = context.find_incident(finding).is_some();
+        let is_open = context.find_incident(finding).is_some()
+            || missing_data::find_outage_start_ms(context).is_some_and(|outage_ms| outage_ms <= start_ms);
         let recognized = records
             .entry(start_ms)
             .or_insert((may_be_import && start_ms < overdue_ms && !is_open).then_some(time_ms));

@@ -51,6 +51,11 @@ impl Indicator {
         10.0 * self.min_rise()
     }
 
+    /// Returns the rises of the failures or the latency that are a warning and critical even if earlier days had them too.
+    pub(super) fn max_familiar_rises(self) -> [f64; 2] {
+        if self == Self::Failures { [0.01, 0.1] } else { [0.05, 1.0] }
+    }
+
     /// Returns the value for the requests of a period. Without requests, only the traffic is a number.
     pub(super) fn value(self, sums: RequestSums, duration_ms: i64) -> f64 {
         match self {

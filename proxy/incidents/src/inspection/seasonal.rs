@@ -1,6 +1,6 @@
 //! Finds the services whose requests have left the range of their own history, however slowly.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tricord_api::types::causes::{AffectedEndpoint, CauseEvidence, EvidenceKind};
 use tricord_api::types::inspection::{Finding, FindingKind, Severity};
@@ -97,6 +97,8 @@ pub(super) struct SeasonalComparison {
     services: BTreeMap<ServiceId, OperationSums>,
     /// A resource of each service that runs without requests.
     idle: BTreeMap<ServiceId, CatalogEntry>,
+    /// The services whose level must not become normal, because they have an incident.
+    frozen: BTreeSet<ServiceId>,
     end_ms: i64,
 }
 
@@ -127,7 +129,9 @@ impl SeasonalComparison {
                 }
             }
         }
-        Ok(Self { history, operations, services, idle, end_ms })
+
+        let frozen = context.frozen.of_services.keys().cloned().collect();
+        Ok(Self { history, operations, services, idle, frozen, end_ms })
     }
 
     /// Returns an indicator of the last `duration_ms`, if the service has recent requests.
@@ -149,7 +153,7 @@ impl SeasonalComparison {
             let value = [SLOT_STEPS, MAX_STEPS]
                 .into_iter()
                 .find_map(|count| test_steps(indicator, range, steps, count))
-                .filter(|value| !history.is_established(range, *value))?;
+                .filter(|value| self.frozen.contains(service) || !history.is_established(range, *value))?;
 
             let abnormal = list_abnormal(indicator, range, steps);
             let (first, _) = abnormal.into_iter().rev().take_while(|(_, is_abnormal)| *is_abnormal).last()?;
@@ -171,6 +175,7 @@ impl SeasonalComparison {
             service: service.clone(),
             endpoint: String::new(),
             failed_share: 0.0,
+            missing_share: 0.0,
             added_seconds: 0.0,
         };
 
@@ -186,6 +191,7 @@ impl SeasonalComparison {
             }
             Indicator::Traffic => {
                 affected.failed_share = 1.0 - value / range.usual;
+                affected.missing_share = affected.failed_share;
                 "check the clients, the DNS records and the load balancers"
             }
         };

@@ -3,7 +3,7 @@
 use tricord_api::types::causes::{AffectedEndpoint, EvidenceKind};
 use tricord_api::types::inspection::{Finding, Severity};
 use tricord_correlation::causes::WORST_ENTRY_WEIGHT;
-use tricord_correlation::period::MAX_SCRAPE_INTERVAL_MS;
+use tricord_correlation::period::{DAY_MS, MAX_SCRAPE_INTERVAL_MS};
 use tricord_correlation::reader::{OperationScope, RequestSums};
 use tricord_correlation::resource::ServiceId;
 use tricord_correlation::significance::MIN_FACTOR;
@@ -109,6 +109,29 @@ impl SeverityRater<'_> {
         Some((lower, format!("The same happened at this time {name}.")))
     }
 
+    /// Discounts moderate harm if the service had such peaks on several days, at any time. It uses the figures of the
+    /// endpoint, so that healthy endpoints do not hide its outage.
+    fn discount_familiar(&self, endpoint: &AffectedEndpoint, duration_s: i64) -> Option<Discount> {
+        // A fault that has just started fills only a part of the window.
+        let filled_share = (duration_s * 1000).clamp(SEVERE_S * 1000, WINDOW_MS) as f64 / WINDOW_MS as f64;
+        let rate = |indicator: Indicator, rise: f64| {
+            let history = self.seasonal.history.get(&endpoint.service, indicator);
+            let limits = history.normal_range().map(|range| history.familiar_limits(range.usual));
+            let value = self.level(&endpoint.service).get(indicator) + rise / filled_share;
+            match limits {
+                Some([limit, _]) if value <= limit => Severity::Info,
+                Some([_, critical_limit]) if value <= critical_limit => Severity::Warning,
+                _ => Severity::Critical,
+            }
+        };
+
+        let is_slow = endpoint.added_seconds >= Indicator::Latency.min_rise();
+        let of_latency = is_slow.then(|| rate(Indicator::Latency, endpoint.added_seconds));
+        let of_failures =
+            (endpoint.failed_share > 0.0).then(|| rate(Indicator::Failures, endpoint.failed_share));
+        Some((of_latency.max(of_failures)?, "Several earlier days had similar peaks.".to_owned()))
+    }
+
     /// Discounts missing requests if the traffic was as low at about this time a day or a week earlier. Without that
     /// history, they are critical only if the service has stopped sending data too.
     fn discount_silence(&self, endpoint: &AffectedEndpoint, duration_s: i64) -> Option<Discount> {
@@ -151,15 +174,24 @@ impl SeverityRater<'_> {
         };
         finding.severity = severity;
 
+        // After a day, the history shows the problem itself.
+        let incident = self.context.find_incident(finding);
+        if incident.is_some_and(|incident| window.end_ms - incident.onset_s * 1000 > DAY_MS) {
+            return;
+        }
+
         let discounts =
             finding.affected.iter().map(|endpoint| match Indicator::from_symptom(&finding.symptom) {
                 _ if finding.change.is_some() => None,
                 Some(Indicator::Traffic) => self.discount_silence(endpoint, duration_s),
                 _ if endpoint.failed_share > 0.0 && self.is_endpoint_down(&endpoint.service) => None,
-                _ if endpoint.failed_share > 0.0 => {
-                    self.discount_peak(&endpoint.service, Indicator::Failures, severity)
+                _ => {
+                    let indicator =
+                        if endpoint.failed_share > 0.0 { Indicator::Failures } else { Indicator::Latency };
+                    let peak = self.discount_peak(&endpoint.service, indicator, severity);
+                    let familiar = self.discount_familiar(endpoint, duration_s);
+                    peak.into_iter().chain(familiar).min_by_key(|(lower, _)| *lower)
                 }
-                _ => self.discount_peak(&endpoint.service, Indicator::Latency, severity),
             });
         let discounts: Option<Vec<Discount>> = discounts.collect();
         if let Some((severity, reason)) = discounts.into_iter().flatten().max() {

@@ -4,12 +4,11 @@
 //! is therefore exact, and serves as a sample of the pauses that are usual for a source.
 
 use std::collections::{BTreeMap, HashMap};
+use std::ops::Range;
 
 use tricord_api::types::entities::EntityId;
 use tricord_correlation::period::{MAX_REGULAR_INTERVAL_MS, MAX_SCRAPE_INTERVAL_MS, MINUTE_MS, Period};
-use tricord_correlation::reader::{
-    EntityDirectory, SystemReader, Timeline, host_entity, host_name, service_entity,
-};
+use tricord_correlation::reader::{SystemReader, Timeline, host_entity, host_name, service_entity};
 use tricord_correlation::resource::ServiceId;
 use tricord_correlation::session::CorrelationSession;
 use tricord_model::{Labels, Signal};
@@ -17,19 +16,21 @@ use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::CatalogEntry;
 
 use super::context::{HistoryKind, InspectionContext, metric_summary_key, round_down};
+use super::rule_results::{BUCKET_MS, load_sent};
 
-const BUCKET_MS: i64 = 10 * MINUTE_MS;
 /// The number of boundaries at which pauses are sampled.
 const SAMPLED_BOUNDARIES: i64 = 3;
 /// Silence must be this multiple of the longest sampled pause. Metrics are periodic, and other signals are not.
 const METRIC_PAUSE_FACTOR: i64 = 3;
 const EVENT_PAUSE_FACTOR: i64 = 10;
+/// Data is late if its usual pause is exceeded by more than this.
+const MAX_JITTER_MS: i64 = 15_000;
 /// A source with data in consecutive buckets is overdue after this time at the latest.
-const MAX_USUAL_SILENCE_MS: i64 = 3 * BUCKET_MS;
+pub(super) const MAX_USUAL_SILENCE_MS: i64 = 3 * BUCKET_MS;
 /// The sources of one outage stop within this time of each other.
-const MAX_STOP_SPREAD_MS: i64 = 3 * MINUTE_MS;
+pub(super) const MAX_STOP_SPREAD_MS: i64 = 3 * MINUTE_MS;
 /// The share of the sources that an outage stops. Others may use a different path, such as scraping.
-const MIN_OUTAGE_SHARE: f64 = 0.75;
+pub(super) const MIN_OUTAGE_SHARE: f64 = 0.75;
 /// The estimated size of a cached metric name.
 const METRIC_NAME_BYTES: usize = 64;
 
@@ -48,6 +49,10 @@ impl SourceActivity<'_> {
     }
 }
 
+pub(super) fn can_have_requests(signal: Signal) -> bool {
+    matches!(signal, Signal::Traces | Signal::Metrics)
+}
+
 /// Returns the service of an entry, or else its host.
 pub(super) fn source_entity(entry: &CatalogEntry) -> EntityId {
     let resource = &entry.resource;
@@ -57,17 +62,33 @@ pub(super) fn source_entity(entry: &CatalogEntry) -> EntityId {
     }
 }
 
+/// Returns the host of an entry, unless that is for a pod. Kubernetes reports the state of the nodes that run pods.
+pub(super) fn entry_host(entry: &CatalogEntry) -> Option<EntityId> {
+    let resource = &entry.resource;
+    resource.pod.is_empty().then(|| host_entity(&resource.environment, host_name(resource)))
+}
+
 /// Returns the sources that sent `signal`, or any signal, sorted by their last data.
-///
-/// The results of rules count only if there is no other data, as in a tenant that receives them from another system.
 pub(super) fn list_sources(entries: &[CatalogEntry], signal: Option<Signal>) -> Vec<SourceActivity<'_>> {
-    let has_original_data = entries.iter().any(CatalogEntry::is_original);
-    let is_sent = if has_original_data { CatalogEntry::is_original } else { CatalogEntry::is_rule_results };
-    let sent = entries.iter().filter(|entry| is_sent(entry) && signal.is_none_or(|own| own == entry.signal));
+    list_activity(entries, signal, |entry| Some(source_entity(entry)))
+}
+
+/// Like [`list_sources`], for the hosts of all sources. One service, such as the job of an exporter, can have many hosts.
+pub(super) fn list_hosts(entries: &[CatalogEntry], signal: Option<Signal>) -> Vec<SourceActivity<'_>> {
+    list_activity(entries, signal, entry_host)
+}
+
+fn list_activity(
+    entries: &[CatalogEntry],
+    signal: Option<Signal>,
+    entity_of: fn(&CatalogEntry) -> Option<EntityId>,
+) -> Vec<SourceActivity<'_>> {
+    let sent =
+        entries.iter().filter(|entry| entry.is_original() && signal.is_none_or(|own| own == entry.signal));
 
     let mut sources: BTreeMap<EntityId, SourceActivity<'_>> = BTreeMap::new();
     for entry in sent {
-        let entity = source_entity(entry);
+        let Some(entity) = entity_of(entry) else { continue };
         let new =
             || SourceActivity { entity: entity.clone(), first_seen_ms: entry.first_seen_ms, latest: entry };
         let source = sources.entry(entity.clone()).or_insert_with(new);
@@ -142,8 +163,14 @@ pub(super) async fn find_rare_metrics(context: &InspectionContext<'_>) -> Result
     Ok(context.session.load_summary(key, METRIC_NAME_BYTES, &fork, Box::pin(compute)).await?.to_vec())
 }
 
-/// The first and the last time of each source and signal in one bucket.
-type BucketActivity = BTreeMap<(EntityId, Signal), Period>;
+/// The first and the last time of each signal in one bucket.
+#[derive(Default)]
+struct BucketActivity {
+    /// By source or host.
+    sources: BTreeMap<(EntityId, Signal), Period>,
+    /// By catalog entry. The instances of a source send at different times, so only these show their intervals.
+    resources: HashMap<(Labels, Signal), Period>,
+}
 
 /// Tests whether silence is unusual. It loads each bucket at most once.
 pub(super) struct PauseSampler<'a> {
@@ -159,16 +186,61 @@ impl<'a> PauseSampler<'a> {
 
     async fn load_bucket(&self, index: i64) -> Result<BucketActivity, Error> {
         let period = Period { start_ms: index * BUCKET_MS, end_ms: (index + 1) * BUCKET_MS - 1 };
-        let directory = EntityDirectory::new(self.session.list_resources(period).await?);
+        let entries = load_sent(self.session, period).await?;
 
-        let mut activity = BucketActivity::new();
+        let mut activity = BucketActivity::default();
         for signal in Signal::ALL {
-            for source in list_sources(directory.entries(), Some(signal)) {
+            for source in
+                list_hosts(&entries, Some(signal)).into_iter().chain(list_sources(&entries, Some(signal)))
+            {
                 let period = Period { start_ms: source.first_seen_ms, end_ms: source.last_seen_ms() };
-                activity.insert((source.entity, signal), period);
+                activity.sources.insert((source.entity, signal), period);
             }
         }
+        for entry in entries {
+            let period = Period { start_ms: entry.first_seen_ms, end_ms: entry.last_seen_ms };
+            activity.resources.insert((entry.labels, entry.signal), period);
+        }
         Ok(activity)
+    }
+
+    async fn load_buckets(&mut self, first: i64, last: i64) -> Result<(), Error> {
+        for index in first..=last {
+            if !self.buckets.contains_key(&index) {
+                let activity = self.load_bucket(index).await?;
+                self.buckets.insert(index, activity);
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns when the next data of an entry is due, according to its pauses after the loaded `buckets`.
+    fn due_ms(&self, entry: &CatalogEntry, buckets: Range<i64>) -> i64 {
+        let key = (entry.labels.clone(), entry.signal);
+        let pauses_ms = buckets.filter_map(|index| {
+            let [before, after] = [index, index + 1].map(|index| self.buckets[&index].resources.get(&key));
+            Some(after?.start_ms - before?.end_ms)
+        });
+
+        // A longer pause may have been an outage. Without any, the data counts as continuous.
+        entry.last_seen_ms + pauses_ms.min().unwrap_or(0) + MAX_JITTER_MS
+    }
+
+    /// Returns whether any metrics or spans of `entries` were due at `since_ms` or later, and have not arrived.
+    pub(super) async fn has_late_requests(
+        &mut self,
+        entries: &[CatalogEntry],
+        since_ms: i64,
+    ) -> Result<bool, Error> {
+        let last = self.time_ms / BUCKET_MS;
+        let first = last - SAMPLED_BOUNDARIES;
+        self.load_buckets(first, last).await?;
+
+        let is_late =
+            |entry: &CatalogEntry| (since_ms..self.time_ms).contains(&self.due_ms(entry, first..last));
+        Ok(entries
+            .iter()
+            .any(|entry| entry.is_original() && can_have_requests(entry.signal) && is_late(entry)))
     }
 
     /// Returns whether a source has been silent for much longer than it used to pause in one of `signals`. It must have run
@@ -185,11 +257,11 @@ impl<'a> PauseSampler<'a> {
             return Ok(false);
         }
 
-        for index in first..=last {
-            if !self.buckets.contains_key(&index) {
-                let activity = self.load_bucket(index).await?;
-                self.buckets.insert(index, activity);
-            }
+        self.load_buckets(first, last).await?;
+
+        // Instances with a long interval can send just before and just after every boundary.
+        if source.latest.signal == Signal::Metrics && self.time_ms < self.due_ms(source.latest, first..last) {
+            return Ok(false);
         }
 
         let silence_ms = self.time_ms - source.last_seen_ms();
@@ -197,7 +269,7 @@ impl<'a> PauseSampler<'a> {
             let key = (source.entity.clone(), *signal);
             let factor = if *signal == Signal::Metrics { METRIC_PAUSE_FACTOR } else { EVENT_PAUSE_FACTOR };
             (first..last).all(|index| {
-                let [before, after] = [index, index + 1].map(|index| self.buckets[&index].get(&key));
+                let [before, after] = [index, index + 1].map(|index| self.buckets[&index].sources.get(&key));
                 before.zip(after).is_some_and(|(before, after)| {
                     (factor * (after.start_ms - before.end_ms)).min(MAX_USUAL_SILENCE_MS) <= silence_ms
                 })

@@ -52,7 +52,7 @@ pub(super) fn series_finding(
         period,
         count: None,
     };
-    let next_step = series.definition.next_step.replace("$name", &series.entity.name);
+    let next_step = series.next_step();
 
     let details = series.detail_labels();
     let symptom = format!("{} {details}", series.definition.title).trim_end_matches(" {}").to_owned();
@@ -84,12 +84,17 @@ struct ReplicaGroup<'a> {
     title: &'a str,
     /// Hosts with the same name in two clusters are different machines.
     cluster: Option<&'a str>,
+    /// The job of a probe, and its address without the host. Another path or port is no substitute for a failing one.
+    probe: Option<(Option<&'a str>, String)>,
 }
 
 impl<'a> ReplicaGroup<'a> {
     fn new(series: &'a MetricSeries) -> Self {
         let cluster = (series.entity.kind == EntityKind::Host).then(|| cluster_name(&series.labels));
-        Self { entity: &series.entity, title: &series.definition.title, cluster }
+        let endpoint =
+            series.probed_address().map(|address| address.replacen(split_address(address).0, "", 1));
+        let probe = endpoint.map(|endpoint| (series.labels.get("job"), endpoint));
+        Self { entity: &series.entity, title: &series.definition.title, cluster, probe }
     }
 }
 
@@ -119,11 +124,14 @@ impl StateChecker<'_> {
         let was_available = series.values.iter().any(|value| *value > 0.0);
         let has_replicas = self.available.contains(&ReplicaGroup::new(series));
 
+        let subject = match series.describe_probe() {
+            Some(address) if series.entity.kind == EntityKind::External => address,
+            Some(address) => format!("{} at {address}", describe_entity(&series.entity)),
+            None => format!("{}{}", describe_entity(&series.entity), describe_instance(series)),
+        };
         let description = format!(
-            "{}, {}{} is down ({} is 0){}",
+            "{}, {subject} is down ({} is 0){}",
             format_since(since_ms, !was_available),
-            describe_entity(&series.entity),
-            describe_instance(series),
             series.metric,
             if has_replicas { "; other instances are up" } else { "" }
         );
@@ -137,7 +145,9 @@ impl StateChecker<'_> {
         let path =
             host.map(|host| vec![host_entity(&series.entity.environment, host), series.entity.clone()]);
 
-        let severity = if was_available && !has_replicas { Severity::Critical } else { Severity::Warning };
+        // A target that was never up may be unused, but a probe states that its address must work.
+        let is_required = was_available || series.probed_address().is_some();
+        let severity = if is_required && !has_replicas { Severity::Critical } else { Severity::Warning };
         Some(Finding { severity, onset_s: Some(since_ms / 1000), path: path.unwrap_or_default(), ..finding })
     }
 

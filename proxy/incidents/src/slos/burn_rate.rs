@@ -20,8 +20,8 @@ use super::increments::WINDOW_PLACEHOLDER;
 const STEP_MS: i64 = 5 * MINUTE_MS;
 /// Windows up to this length are sums of steps, and longer ones are queried separately.
 const STEPPED_MS: i64 = 6 * HOUR_MS;
-/// The events in a longer gap between two samples are too old to indicate the current rate.
-const MAX_GAP_MS: i64 = HOUR_MS;
+/// The events in a longer gap between two samples are too old to indicate the current rate. A daily job has shorter gaps.
+const MAX_GAP_MS: i64 = DAY_MS + HOUR_MS;
 /// Fewer bad events in the long window never exceed a threshold.
 const MIN_BAD_EVENTS: f64 = 5.0;
 
@@ -31,6 +31,15 @@ struct BurnWindows {
     short_ms: i64,
     budget_share: f64,
     severity: Severity,
+}
+
+impl BurnWindows {
+    /// Returns the threshold. It is at most halfway from 1 to the rate of a total outage, so that every SLO can exceed it.
+    fn threshold(&self, definition: &SloDefinition) -> f64 {
+        let scaled = self.budget_share * period_ms(definition) as f64 / self.long_ms as f64;
+        let outage_rate = 1.0 / allowed_share(definition);
+        scaled.min(f64::midpoint(1.0, outage_rate)).max(1.0)
+    }
 }
 
 /// For 30 days, the thresholds are 14.4, 6, 3 and 1.
@@ -68,8 +77,7 @@ pub(super) async fn measure(
 
     let mut rates = Vec::new();
     for windows in WINDOWS.iter().filter(|windows| windows.long_ms <= period_ms(definition)) {
-        let threshold =
-            (windows.budget_share * period_ms(definition) as f64 / windows.long_ms as f64).max(1.0);
+        let threshold = windows.threshold(definition);
         let short_rate = rate(recent(windows.short_ms));
         if !is_complete && short_rate <= threshold {
             continue;

@@ -3,11 +3,11 @@
 use futures::future::try_join;
 use tricord_api::types::slos::SloDefinition;
 use tricord_correlation::QueryLanguage;
+use tricord_correlation::downtime::{MIN_DOWN_SHARE, STEP_MS, read_down_shares, read_sample_gaps};
 use tricord_correlation::missed_requests::{MissedRequestSearch, MissedRequests};
 use tricord_correlation::period::{MINUTE_MS, Period};
 use tricord_correlation::resource::{REQUEST_SPAN, ServiceId, ServiceSelectors};
 use tricord_correlation::session::CorrelationSession;
-use tricord_correlation::wording::format_date_and_time;
 use tricord_model::text::quote;
 use tricord_model::{Signal, escape_regexp};
 use tricord_proxy_engine::Error;
@@ -181,20 +181,47 @@ impl<'a> EventCounter<'a> {
         self.session.warn(format!("SLO {}: {problem}", self.name));
     }
 
-    /// Warns about the events that cannot be counted exactly.
-    pub(super) fn warn_about_unknown_events(&self) {
+    /// Returns the time for which the counters of the SLO were not collected.
+    async fn measure_gaps_ms(&self, total_query: &CounterQuery, period: Period) -> Result<i64, Error> {
+        let targets = total_query.select_targets();
+        let mut shares = Vec::new();
+        if !targets.is_empty() {
+            shares = read_down_shares(self.session, &targets, period).await?;
+        }
+
+        let counters = total_query.select_counters();
+        if !counters.is_empty() && shares.iter().all(|share| share.is_nan()) {
+            let result = read_sample_gaps(self.session, &counters, period).await;
+            let what = format!("the outages of SLO {}", self.name);
+            shares = self.session.skip_over_limit(&what, result)?.unwrap_or_default();
+        }
+
+        let since_start = shares.into_iter().skip_while(|share| share.is_nan());
+        let gaps = since_start.map(|share| if share.is_nan() { 1.0 } else { share });
+        Ok((gaps.filter(|share| *share >= MIN_DOWN_SHARE).sum::<f64>() * STEP_MS as f64) as i64)
+    }
+
+    /// Warns about the events that cannot be counted exactly. Returns the time that may have an uncounted outage.
+    pub(super) async fn check_unknown_events(&self, period: Period) -> Result<i64, Error> {
         let MissedRequests { estimated_steps, silent_steps, .. } = &self.missed;
         if *estimated_steps > 0 {
             self.warn(&format!("in {estimated_steps} steps of 5 minutes, the calls that did not reach the service are estimated"));
         }
-        if let Some(last) = silent_steps.last() {
-            let minutes = silent_steps.len() as i64 * last.duration_ms() / MINUTE_MS;
+
+        let (unknown_ms, problem) = match &self.increments {
+            Some([total_query, _]) => {
+                (self.measure_gaps_ms(total_query, period).await?, "its counters were not collected")
+            }
+            None => (*silent_steps as i64 * STEP_MS, "the service had no requests"),
+        };
+        if unknown_ms > 0 {
             self.warn(&format!(
-                "the service had no requests for {minutes} minutes, most recently until {}, and no traced caller shows whether it was \
-                 down; to count such outages, define the SLO on the metrics of a load balancer",
-                format_date_and_time(last.end_ms)
+                "{problem} for {} minutes, which may have been an outage; to count such outages, define the SLO on the metrics \
+                 of a load balancer",
+                (unknown_ms + MINUTE_MS / 2) / MINUTE_MS
             ));
         }
+        Ok(unknown_ms)
     }
 
     /// Returns the shortest step that can be counted. A range of PromQL must contain several samples.
@@ -246,7 +273,7 @@ impl<'a> EventCounter<'a> {
                     period,
                     step_ms,
                     max_gap_ms,
-                    history_ms: self.period_ms,
+                    history_ms: self.period_ms.max(max_gap_ms),
                     metrics: &metrics,
                 };
                 let columns = query.evaluate(self.session, &counted).await?;

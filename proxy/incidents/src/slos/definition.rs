@@ -9,7 +9,8 @@ use super::import;
 use super::increments::{WINDOW_PLACEHOLDER, parse_template};
 
 const MAX_NAME_BYTES: usize = 128;
-const MAX_PERIOD_DAYS: i64 = 90;
+/// Maximum length of the period of an SLO.
+pub const MAX_PERIOD_DAYS: i64 = 90;
 
 fn invalid(problem: impl std::fmt::Display) -> Error {
     Error::BadData(format!("invalid SLO: {problem}"))

@@ -9,13 +9,14 @@ use std::ops::Range;
 use tricord_correlation::period::{HOUR_MS, MINUTE_MS, Period};
 use tricord_correlation::resource::any_of;
 use tricord_correlation::session::CorrelationSession;
-use tricord_model::COLLISION_LABEL;
 use tricord_model::text::{format_label, quote};
+use tricord_model::{COLLISION_LABEL, MatchOp, Signal, is_identity_name};
 use tricord_promql::ast::{BinaryOp, Duration, Expr, ExprKind, MatrixSelector, RangeMode, VectorSelector};
 use tricord_promql::functions::Function;
 use tricord_promql::parser::{ParserOptions, parse};
 use tricord_promql::value::{EvalGrid, SeriesColumn};
 use tricord_proxy_engine::Error;
+use tricord_proxy_engine::catalog::format_selector;
 
 /// The placeholder for the range of a query.
 pub(super) const WINDOW_PLACEHOLDER: &str = "$window";
@@ -43,6 +44,14 @@ pub(super) fn as_counter_call(expr: &Expr) -> Option<(&MatrixSelector, bool)> {
     let ExprKind::Call(call) = &expr.kind else { return None };
     let ExprKind::MatrixSelector(matrix) = &call.args.first()?.without_parens().kind else { return None };
     matches!(call.func, Function::Increase | Function::Rate).then_some((matrix, call.func == Function::Rate))
+}
+
+/// Returns the matchers of a selector, each followed by a comma.
+fn format_matchers(selector: &VectorSelector) -> String {
+    let matchers = selector.matchers.iter();
+    matchers
+        .map(|one| format!("{}{}{},", format_label(&one.name), one.op.as_str(), quote(&one.value)))
+        .collect()
 }
 
 /// A call of `increase` or `rate` over the window.
@@ -109,7 +118,7 @@ pub(super) struct CountedSteps<'a> {
     pub(super) step_ms: i64,
     /// The longest time between two samples of a target whose increments still count.
     pub(super) max_gap_ms: i64,
-    /// A series is new if it has had no sample for this long.
+    /// A series is new if it has had no sample for this long. It must be at least `max_gap_ms`.
     pub(super) history_ms: i64,
     /// The metrics of both queries, whose samples show that a target was already being observed.
     pub(super) metrics: &'a BTreeSet<&'a str>,
@@ -136,6 +145,23 @@ impl CounterQuery {
 
     pub(super) fn metrics(&self) -> impl Iterator<Item = &str> {
         self.calls.iter().map(|call| call.selector.name.as_str()).filter(|name| !name.is_empty())
+    }
+
+    /// Returns the selectors, with braces, for the counters.
+    pub(super) fn select_counters(&self) -> Vec<String> {
+        self.calls.iter().map(|call| format!("{{{}}}", format_matchers(&call.selector))).collect()
+    }
+
+    /// Returns the selectors, with braces, for the targets that expose the counters, if the query names them.
+    pub(super) fn select_targets(&self) -> Vec<String> {
+        let selectors = self.calls.iter().filter_map(|call| {
+            let mut matchers = call.selector.matchers.clone();
+            matchers.retain(|matcher| is_identity_name(Signal::Metrics, &matcher.name));
+            let names_target =
+                matchers.iter().any(|matcher| matches!(matcher.op, MatchOp::Equal | MatchOp::Regex));
+            names_target.then(|| format_selector(&matchers))
+        });
+        selectors.collect()
     }
 
     /// Returns the query for steps of `step_ms`. `first_values` has the result of [`count_new_series`] for each call, or is empty.
@@ -182,8 +208,14 @@ impl CounterQuery {
             for call in &self.calls {
                 first_values.push(count_new_series(session, &call.selector, steps).await?);
             }
+
+            // A series that resumes after a longer gap looks like a new one, so the older samples are rarely needed.
+            let lookback_ms = match first_values.iter().any(Option::is_some) {
+                true => max_gap_ms,
+                false => max_gap_ms.min(period.duration_ms() + HOUR_MS),
+            };
             session
-                .evaluate_promql_with_lookback(&self.rewrite(step_ms, &first_values), grid, max_gap_ms)
+                .evaluate_promql_with_lookback(&self.rewrite(step_ms, &first_values), grid, lookback_ms)
                 .await
         };
         match session.skip_over_limit(
@@ -232,11 +264,7 @@ async fn count_new_series(
         return Ok(None);
     }
 
-    let given = selector
-        .matchers
-        .iter()
-        .map(|one| format!("{}{}{},", format_label(&one.name), one.op.as_str(), quote(&one.value)));
-    let given = given.collect::<Vec<_>>().concat();
+    let given = format_matchers(selector);
     let Some(narrowing) = find_new_series(session, &format!("{{{given}}}"), steps.period).await? else {
         return Ok(None);
     };

@@ -92,7 +92,8 @@ pub(super) fn summarize_cause(cause: &Value) -> Value {
     if let Some(Value::Array(affected)) = cause.get_mut("affected") {
         affected.truncate(MAX_AFFECTED_ENDPOINTS);
         for endpoint in affected {
-            *endpoint = pick(endpoint, &["service", "endpoint", "failed_share", "added_seconds"]);
+            *endpoint =
+                pick(endpoint, &["service", "endpoint", "failed_share", "missing_share", "added_seconds"]);
         }
     }
     cause

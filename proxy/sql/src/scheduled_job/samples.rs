@@ -18,11 +18,12 @@ const MAX_LABEL_BYTES: usize = 32 << 20;
 const VALUE_COLUMN: &str = "value";
 
 /// Returns the value of each series. The column `COLUMN` becomes the metric `METRIC_COLUMN`. `rule_labels`
-/// take precedence over columns.
+/// take precedence over columns. `is_wanted` selects numeric columns by their index.
 pub(super) fn to_samples(
     parquet: Bytes,
     metric: &str,
     rule_labels: &BTreeMap<String, String>,
+    is_wanted: impl Fn(usize) -> bool,
 ) -> Result<BTreeMap<Labels, f64>, Error> {
     let schema = read_schema(parquet.clone())?;
     let (mut label_columns, mut value_columns) = (Vec::new(), Vec::new());
@@ -36,6 +37,8 @@ pub(super) fn to_samples(
     if value_columns.is_empty() {
         return Err(Error::BadData("a query that writes metrics must return a numeric column".to_owned()));
     }
+    value_columns.retain(|(index, _)| is_wanted(*index));
+
     let (mut samples, mut label_bytes) = (BTreeMap::new(), 0);
     for batch in read_batches(parquet)? {
         let batch = batch.map_err(decode_error)?;

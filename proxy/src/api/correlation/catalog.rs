@@ -8,7 +8,7 @@ use tricord_correlation::{CorrelationSession, Period};
 use tricord_incidents::incidents::list_involved_services;
 use tricord_proxy_engine::Error;
 
-use super::request::{resolve_limit, run_in_session};
+use super::request::{count_in_session, resolve_limit, run_in_session};
 use crate::api::typed_handler::{ApiCall, ApiResult};
 
 const DEFAULT_WINDOW_MS: i64 = 3_600_000;
@@ -21,20 +21,32 @@ pub(super) async fn list_resources(call: ApiCall, params: CatalogParams) -> ApiR
 }
 
 pub(super) async fn list_services(call: ApiCall, params: CatalogParams) -> ApiResult<ServiceList> {
-    run_in_session(&call, parse_services_request(&call, params), |session, request| {
-        Box::pin(
-            async move { services::list_services(session, &add_incidents(session, request).await).await },
-        )
-    })
+    let request = parse_services_request(&call, params);
+    count_in_session(
+        &call,
+        request,
+        |request| request.catalog.window,
+        |session, request| {
+            Box::pin(
+                async move { services::list_services(session, &add_incidents(session, request).await).await },
+            )
+        },
+    )
     .await
 }
 
 pub(super) async fn build_service_map(call: ApiCall, params: CatalogParams) -> ApiResult<ServiceMap> {
-    run_in_session(&call, parse_services_request(&call, params), |session, request| {
-        Box::pin(
-            async move { services::build_service_map(session, &add_incidents(session, request).await).await },
-        )
-    })
+    let request = parse_services_request(&call, params);
+    count_in_session(
+        &call,
+        request,
+        |request| request.catalog.window,
+        |session, request| {
+            Box::pin(async move {
+                services::build_service_map(session, &add_incidents(session, request).await).await
+            })
+        },
+    )
     .await
 }
 
@@ -68,8 +80,13 @@ pub(super) async fn list_entities(call: ApiCall, params: EntitiesParams) -> ApiR
     let request = catalog.and_then(|catalog| {
         Ok(EntitiesRequest { catalog, kind: parse_kind(kind)?, definitions: call.proxy.entity_definitions() })
     });
-    run_in_session(&call, request, |session, request| Box::pin(entities::list_entities(session, request)))
-        .await
+    count_in_session(
+        &call,
+        request,
+        |request| request.catalog.window,
+        |session, request| Box::pin(entities::list_entities(session, request)),
+    )
+    .await
 }
 
 fn parse_request(params: CatalogParams, now_ms: i64) -> Result<CatalogRequest, Error> {

@@ -1,17 +1,22 @@
 //! `GET /api/v1/causes`: ranks the likely causes of a problem.
 
 use tricord_api::types::causes::{CausesParams, CausesReport};
-use tricord_correlation::causes::{AnalysisHints, CausesRequest};
+use tricord_correlation::causes::{AnalysisHints, CausesRequest, history_of};
 use tricord_incidents::incidents;
 use tricord_proxy_engine::Error;
 
-use super::request::{resolve_baseline, resolve_window, run_in_session};
+use super::request::{count_in_session, include_baseline, resolve_baseline, resolve_window};
 use crate::api::typed_handler::{ApiCall, ApiResult};
 
 pub(super) async fn find_causes(call: ApiCall, params: CausesParams) -> ApiResult<CausesReport> {
     let request = parse_request(params, &call);
-    run_in_session(&call, request, |session, request| Box::pin(incidents::investigate(session, request)))
-        .await
+    let range = |request: &CausesRequest| {
+        include_baseline(history_of(request.window, request.baseline), request.baseline)
+    };
+    count_in_session(&call, request, range, |session, request| {
+        Box::pin(incidents::investigate(session, request))
+    })
+    .await
 }
 
 fn parse_request(params: CausesParams, call: &ApiCall) -> Result<CausesRequest, Error> {

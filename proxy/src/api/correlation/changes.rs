@@ -10,11 +10,14 @@ use serde_json::Value;
 use tricord_api::parameters::Parameters;
 use tricord_api::types::changes::{ChangesParams, ChangesReport, NewChangeParams};
 use tricord_api::types::verdict::{VerdictParams, VerdictReport};
+use tricord_correlation::Period;
 use tricord_correlation::changes::{self, ChangesRequest, NewChange};
 use tricord_correlation::verdict::{self, VerdictRequest};
 use tricord_proxy_engine::Error;
 
-use super::request::{reply, require_service, resolve_limit, resolve_range, run_in_session, start_session};
+use super::request::{
+    count_in_session, reply, require_service, resolve_limit, resolve_range, run_in_session, start_session,
+};
 use crate::api::context::RequestContext;
 use crate::api::params::RequestParams;
 use crate::api::reply::{ErrorReply, JsonReply, error_response};
@@ -116,6 +119,15 @@ pub(super) async fn rate_deployment(call: ApiCall, params: VerdictParams) -> Api
         now_ms: call.context.now_ms,
         definitions: call.proxy.entity_definitions(),
     });
-    run_in_session(&call, request, |session, request| Box::pin(verdict::rate_deployment(session, request)))
-        .await
+    let range = |request: &VerdictRequest| {
+        let time_ms = request.time_ms.unwrap_or(request.now_ms);
+        Period {
+            start_ms: time_ms.saturating_sub(DEFAULT_RANGE_MS),
+            end_ms: time_ms.saturating_add(request.window_ms),
+        }
+    };
+    count_in_session(&call, request, range, |session, request| {
+        Box::pin(verdict::rate_deployment(session, request))
+    })
+    .await
 }

@@ -4,7 +4,7 @@ use tricord_api::types::compare::{CompareParams, CompareReport};
 use tricord_correlation::compare::{self, CompareRequest, Signal};
 use tricord_proxy_engine::Error;
 
-use super::request::{resolve_baseline, resolve_limit, resolve_range, run_in_session};
+use super::request::{count_in_session, include_baseline, resolve_baseline, resolve_limit, resolve_range};
 use crate::api::typed_handler::{ApiCall, ApiResult};
 
 const DEFAULT_RANGE_MS: i64 = 3_600_000;
@@ -38,5 +38,7 @@ fn parse_request(params: CompareParams, now_ms: i64) -> Result<CompareRequest, E
 
 pub(super) async fn compare(call: ApiCall, params: CompareParams) -> ApiResult<CompareReport> {
     let request = parse_request(params, call.context.now_ms);
-    run_in_session(&call, request, |session, request| Box::pin(compare::compare(session, request))).await
+    let range = |request: &CompareRequest| include_baseline(request.period, request.baseline_period);
+    count_in_session(&call, request, range, |session, request| Box::pin(compare::compare(session, request)))
+        .await
 }

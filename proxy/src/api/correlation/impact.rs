@@ -4,12 +4,18 @@ use tricord_api::types::impact::{ImpactParams, ImpactReport};
 use tricord_correlation::impact::{self, ImpactRequest};
 use tricord_proxy_engine::Error;
 
-use super::request::{require_service, resolve_window, run_in_session};
+use super::request::{count_in_session, require_service, resolve_window};
 use crate::api::typed_handler::{ApiCall, ApiResult};
 
 pub(super) async fn find_impact(call: ApiCall, params: ImpactParams) -> ApiResult<ImpactReport> {
     let request = parse_request(params, call.context.now_ms);
-    run_in_session(&call, request, |session, request| Box::pin(impact::find_impact(session, request))).await
+    count_in_session(
+        &call,
+        request,
+        |request| request.window,
+        |session, request| Box::pin(impact::find_impact(session, request)),
+    )
+    .await
 }
 
 fn parse_request(params: ImpactParams, now_ms: i64) -> Result<ImpactRequest, Error> {

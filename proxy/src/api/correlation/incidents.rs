@@ -4,6 +4,7 @@ use axum::body::Body;
 use axum::response::IntoResponse;
 use tricord_api::time::TimeParam;
 use tricord_api::types::entities::EntityId;
+use tricord_api::types::heartbeats::HeartbeatList;
 use tricord_api::types::incidents::{
     Incident, IncidentAssignment, IncidentList, IncidentNote, IncidentParams, IncidentStatus, IncidentsParams,
 };
@@ -12,7 +13,7 @@ use tricord_api::types::inspection::{
 };
 use tricord_correlation::{CorrelationSession, Period};
 use tricord_incidents::incidents::{self, IncidentEdit, IncidentFilter};
-use tricord_incidents::inspection::{self, IngestionState, InspectionRequest, checks};
+use tricord_incidents::inspection::{self, IngestionState, InspectionRequest, checks, heartbeats};
 use tricord_proxy_engine::Error;
 
 use super::catalog::parse_kind;
@@ -40,6 +41,11 @@ pub(super) async fn inspect(call: ApiCall, params: InspectParams) -> ApiResult<I
     let request =
         Ok(InspectionRequest { wants_minor_findings: true, ..inspection_request(&call, params.time) });
     run_in_session(&call, request, |session, request| Box::pin(inspection::inspect(session, request))).await
+}
+
+pub(super) async fn list_heartbeats(call: ApiCall, (): ()) -> ApiResult<HeartbeatList> {
+    let now_ms = Ok(call.context.now_ms);
+    run_in_session(&call, now_ms, |session, now_ms| Box::pin(heartbeats::list(session, *now_ms))).await
 }
 
 fn parse_check(params: CheckParams) -> Result<DisabledCheck, Error> {

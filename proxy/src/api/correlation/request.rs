@@ -4,6 +4,7 @@ use axum::body::{Body, Bytes};
 use axum::http::HeaderMap;
 use futures::future::BoxFuture;
 use serde::Serialize;
+use tricord_agent_control::CountSource;
 use tricord_api::time::{DurationParam, TimeParam};
 use tricord_api::types::correlation::ServiceParams;
 use tricord_correlation::{CorrelationSession, Period, ServiceId};
@@ -68,6 +69,12 @@ pub(super) fn resolve_baseline(
     }
 }
 
+/// Returns the shortest period that includes `window` and `baseline`.
+pub(super) fn include_baseline(window: Period, baseline: Option<Period>) -> Period {
+    let baseline = baseline.unwrap_or(window);
+    Period { start_ms: window.start_ms.min(baseline.start_ms), end_ms: window.end_ms.max(baseline.end_ms) }
+}
+
 /// Returns the `limit` parameter, or `default` if it is zero or not set.
 pub(super) fn resolve_limit(limit: Option<u64>, default: usize, max: u64) -> Result<usize, Error> {
     match limit.unwrap_or(0) {
@@ -99,11 +106,35 @@ pub(super) async fn run_in_session<Q, R: Serialize>(
     request: Result<Q, Error>,
     operation: SessionOperation<Q, R>,
 ) -> ApiResult<R> {
+    run_with_warning(call, request, operation, None).await
+}
+
+/// Like [`run_in_session`], for a result that has counts of spans. `range` returns the time range of the counts.
+pub(super) async fn count_in_session<Q, R: Serialize>(
+    call: &ApiCall,
+    request: Result<Q, Error>,
+    range: fn(&Q) -> Period,
+    operation: SessionOperation<Q, R>,
+) -> ApiResult<R> {
+    let range = request.as_ref().ok().map(range);
+    let warning = match range {
+        Some(range) => call.proxy.sampling_warning(&call.context, CountSource::SpanMetrics, range).await,
+        None => None,
+    };
+    run_with_warning(call, request, operation, warning).await
+}
+
+async fn run_with_warning<Q, R: Serialize>(
+    call: &ApiCall,
+    request: Result<Q, Error>,
+    operation: SessionOperation<Q, R>,
+    warning: Option<String>,
+) -> ApiResult<R> {
     let query = async move {
         let request = request?;
         let session = start_session(&call.proxy, &call.context)?;
         let result = operation(&session, &request).await?;
-        reply(&result, session, &call.context)
+        reply(&result, session, &call.context).map(|reply| reply.with_warning(warning))
     };
     call.proxy.observe("correlation", query).await.map(TypedReply::from_rendered)
 }
@@ -124,6 +155,7 @@ pub(super) fn reply(
     context: &RequestContext,
 ) -> Result<JsonReply, Error> {
     let body = to_json(result)?;
+    session.report_member_warnings();
     let outcome = session.finish();
     let reply = outcome.warnings.into_iter().map(Some).fold(JsonReply::new(body), JsonReply::with_warning);
     reply.with_missing_shards(outcome.missing.into_iter().collect(), context.allows_partial)

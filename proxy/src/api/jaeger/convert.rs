@@ -105,7 +105,7 @@ fn render_error(error: serde_json::Error) -> Error {
 }
 
 /// Returns a resource's service name, or an empty string if it has none.
-pub(super) fn resource_service_name(resource: &Resource) -> &str {
+fn resource_service_name(resource: &Resource) -> &str {
     let mut matching = resource.attributes.iter().filter(|attribute| attribute.key == SERVICE_NAME);
     match matching.next().and_then(|attribute| attribute.value.as_ref()?.value.as_ref()) {
         Some(Any::StringValue(name)) => name,

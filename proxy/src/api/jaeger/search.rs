@@ -1,32 +1,23 @@
-//! Handlers that find traces by ID or by search criteria, and count the calls between services.
+//! Handlers that find traces by ID or by search criteria.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::BTreeMap;
 
 use axum::extract::{Path, State};
 use futures::{StreamExt, TryStreamExt};
-use opentelemetry_proto::tonic::resource::v1::Resource;
-use opentelemetry_proto::tonic::trace::v1::Span;
-use serde_json::{Value, json};
 use tricord_fragment::trace::SearchQuery;
-use tricord_model::captures::is_capture_resource;
-use tricord_model::{SpanRecord, TraceId};
+use tricord_model::TraceId;
 use tricord_proxy_engine::Error;
-use tricord_proxy_engine::traceql::decode;
-use tricord_proxy_engine::traceql::{PartialList, TraceQueryExecutor};
+use tricord_proxy_engine::traceql::TraceQueryExecutor;
 
 use super::conditions::{
     self, MAX_CONCURRENT_LOADS, MAX_TRACES, SearchCriteria, build_search_query, parse_duration, resolve_limit,
 };
 use super::convert::JaegerTrace;
-use super::envelope::{JaegerError, list_response, traces_response};
-use super::service_name::to_jaeger_service;
+use super::envelope::{JaegerError, traces_response};
 use crate::api::context::RequestContext;
 use crate::api::response::ApiResponse;
 use crate::api::traces::{TraceLookup, load_trace, parse_trace_id};
 use crate::state::Proxy;
-
-/// Number of newest traces from which service dependencies are counted.
-const DEPENDENCY_TRACES: u32 = 500;
 
 /// `GET /api/traces?service=…` or `?traceID=…`
 pub(super) async fn find_traces(
@@ -54,7 +45,8 @@ pub(super) async fn find_traces(
         let loaded: Vec<Option<JaegerTrace>> =
             futures::stream::iter(loads).buffered(MAX_CONCURRENT_LOADS).try_collect().await?;
         let traces = loaded.into_iter().flatten().collect();
-        let response = traces_response(traces, limit, executor.missing_shards(missing));
+        let response = traces_response(traces, limit, executor.missing_shards(missing))
+            .with_warning_header(context.warning());
         Ok(response.with_omitted_spans(executor.omitted_spans()).with_resources(executor))
     };
     Ok(proxy.observe("trace", execute).await?)
@@ -141,129 +133,14 @@ fn parse_time_range(context: &RequestContext) -> Result<(u64, u64), Error> {
     Ok((start_ns, end_ns))
 }
 
-/// `GET /api/dependencies?endTs=…&lookback=…`, both in milliseconds. Counts the calls between services in the
-/// newest traces.
-pub(super) async fn get_dependencies(
-    State(proxy): State<Proxy>,
-    context: RequestContext,
-) -> Result<ApiResponse, JaegerError> {
-    let execute = async {
-        let end_ms = match context.params.count("endTs")? {
-            0 => u64::try_from(context.now_ms).unwrap_or(0),
-            end_ms => end_ms,
-        };
-        let lookback_ms = match context.params.count("lookback")? {
-            0 => 86_400_000,
-            lookback_ms => lookback_ms,
-        };
-        let nanos = |ms: u64| ms.saturating_mul(1_000_000);
-        let range = (nanos(end_ms.saturating_sub(lookback_ms)), nanos(end_ms));
-        let executor = proxy.start_trace_query(&context).await?;
-        let calls = load_dependencies(&executor, range).await?;
-        let links: Vec<Value> = calls
-            .items
-            .into_iter()
-            .map(|((parent, child), calls)| json!({ "parent": parent, "child": child, "callCount": calls }))
-            .collect();
-        Ok(list_response(&links, 0, calls.missing))
-    };
-    Ok(proxy.observe("trace", execute).await?)
-}
-
-/// Counts the calls between services in the newest traces of `range`, which is in nanoseconds.
-pub(super) async fn load_dependencies(
-    executor: &TraceQueryExecutor<'_>,
-    range: (u64, u64),
-) -> Result<PartialList<((String, String), u64)>, Error> {
-    let query = build_search_query(vec![], range, DEPENDENCY_TRACES);
-    let result = executor.search(SearchQuery { ids_only: true, ..query }).await?;
-    let ids = result.items.iter().map(|trace| TraceId(trace.trace_id)).collect();
-    let items = count_calls(executor, ids).await?.into_iter().collect();
-    Ok(PartialList { items, missing: executor.missing_shards(result.missing) })
-}
-
-async fn count_calls(
-    executor: &TraceQueryExecutor<'_>,
-    ids: Vec<TraceId>,
-) -> Result<BTreeMap<(String, String), u64>, Error> {
-    let loads = futures::stream::iter(ids.into_iter().map(|id| executor.load_trace_with_memory(id)))
-        .buffer_unordered(MAX_CONCURRENT_LOADS);
-    let mut calls = BTreeMap::new();
-    let mut loads = std::pin::pin!(loads);
-    while let Some(trace) = loads.next().await {
-        let (trace, _memory) = trace?;
-        add_calls(&trace.spans, &mut calls)?;
-    }
-    Ok(calls)
-}
-
-/// Adds the trace's calls between services to `calls`, which is keyed by caller and callee.
-fn add_calls(spans: &[SpanRecord], calls: &mut BTreeMap<(String, String), u64>) -> Result<(), Error> {
-    let (mut names, mut resources) = (Vec::new(), HashMap::new());
-    let (mut services, mut edges) = (HashMap::new(), Vec::with_capacity(spans.len()));
-    for record in spans.iter().filter(|record| !is_capture_resource(&record.resource)) {
-        let service = match resources.get(&record.resource) {
-            Some(index) => *index,
-            None => {
-                let resource = decode::<Resource>(&record.resource)?;
-                names.push(to_jaeger_service(super::convert::resource_service_name(&resource)).to_owned());
-                resources.insert(&record.resource, names.len() - 1);
-                names.len() - 1
-            }
-        };
-        // Decode one span at a time, because a decoded span uses many times its encoded size.
-        let parent = decode::<Span>(&record.span)?.parent_span_id;
-        services.insert(record.span_id, service);
-        edges.extend(<[u8; 8]>::try_from(parent.as_slice()).ok().map(|parent| (parent, service)));
-    }
-    let name = |index: &usize| names.get(*index).map(String::as_str);
-    for (parent, child) in &edges {
-        let Some(child) = name(child) else { continue };
-        if let Some(parent) = services.get(parent).and_then(name).filter(|parent| *parent != child) {
-            *calls.entry((parent.to_owned(), child.to_owned())).or_default() += 1;
-        }
-    }
-    Ok(())
-}
-
 #[cfg(test)]
 mod tests {
     use tricord_fragment::trace::{ComparisonOp, ConditionValue};
-    use tricord_model::captures::SIGNAL_SOURCE;
-    use tricord_model::protobuf;
-    use tricord_model::span_edit::SpanEdit;
 
     use super::*;
     use crate::api::context::GrafanaOrigin;
     use crate::api::params::RequestParams;
     use crate::http_status::HttpStatus;
-
-    #[test]
-    fn captures_are_not_counted_as_calls() {
-        let span = |id: u8, parent: u8, service: &str, source: &str| {
-            let (mut resource, mut edit) = (Vec::new(), SpanEdit::default());
-            edit.parent_id = Some([parent; 8]);
-            edit.add_attribute("service.name", service);
-            edit.add_attribute(SIGNAL_SOURCE, source);
-            let span = edit.apply(&[]);
-            protobuf::messages(&span, 9).for_each(|pair| protobuf::put::bytes(1, pair, &mut resource));
-            SpanRecord {
-                trace_id: TraceId([1; 16]),
-                span_id: [id; 8],
-                start_ns: 1,
-                end_ns: 2,
-                resource: resource.into(),
-                resource_schema_url: String::new(),
-                scope: bytes::Bytes::new(),
-                scope_schema_url: String::new(),
-                span: span.into(),
-            }
-        };
-        let spans = [span(1, 0, "shop", "OTel"), span(2, 1, "cart", "Packet"), span(3, 1, "cart", "OTel")];
-        let mut calls = BTreeMap::new();
-        add_calls(&spans, &mut calls).unwrap();
-        assert_eq!(calls, BTreeMap::from([(("shop".to_owned(), "cart".to_owned()), 1)]));
-    }
 
     fn parse(text: &str) -> Result<SearchQuery, Error> {
         let params = RequestParams::parse(&[text.as_bytes()]);
@@ -275,6 +152,7 @@ mod tests {
             has_no_store_header: false,
             allows_partial: false,
             now_ms: 0,
+            warnings: Default::default(),
         })
     }
 

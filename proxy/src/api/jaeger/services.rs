@@ -20,7 +20,7 @@ pub(super) async fn list_services(
     let execute = async {
         let result = proxy.start_trace_query(&context).await?.list_services().await?;
         let names: Vec<Value> = service_names(&result.items).into_iter().map(Value::from).collect();
-        Ok(list_response(&names, 0, result.missing))
+        Ok(list_response(&names, 0, result.missing).with_warning_header(context.warning()))
     };
     Ok(proxy.observe("trace", execute).await?)
 }
@@ -37,7 +37,7 @@ pub(super) async fn list_operation_names(
         let service_operations = result.items.iter().filter(|operation| operation.service == service);
         let names: BTreeSet<&str> = service_operations.map(|operation| operation.name.as_str()).collect();
         let names: Vec<Value> = names.into_iter().map(Value::from).collect();
-        Ok(list_response(&names, 0, result.missing))
+        Ok(list_response(&names, 0, result.missing).with_warning_header(context.warning()))
     };
     Ok(proxy.observe("trace", execute).await?)
 }
@@ -58,7 +58,7 @@ pub(super) async fn list_operations(
         let matching = service_operations.filter(|operation| kind.is_empty() || operation.kind == kind);
         let operations: Vec<Value> =
             matching.map(|operation| json!({ "name": operation.name, "spanKind": operation.kind })).collect();
-        Ok(list_response(&operations, 0, result.missing))
+        Ok(list_response(&operations, 0, result.missing).with_warning_header(context.warning()))
     };
     Ok(proxy.observe("trace", execute).await?)
 }

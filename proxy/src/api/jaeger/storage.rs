@@ -19,10 +19,10 @@ use tricord_proxy_engine::traceql::TraceSearchRequest;
 use super::conditions::{
     MAX_CONCURRENT_LOADS, MAX_TRACES, SearchCriteria, build_filter_search, build_search_query, resolve_limit,
 };
+use super::dependencies::load_dependencies;
 use super::pb::capabilities_server::{Capabilities, CapabilitiesServer};
 use super::pb::dependency_reader_server::{DependencyReader, DependencyReaderServer};
 use super::pb::trace_reader_server::{TraceReader, TraceReaderServer};
-use super::search::load_dependencies;
 use super::service_name::{root_service, service_names, to_jaeger_service};
 use super::v3::fetch_operations;
 use super::{filter, pb};
@@ -147,6 +147,9 @@ async fn send_traces(
         // Release the query permit, so that a slow client does not block other queries.
         drop(executor);
         for (trace, _memory) in loaded {
+            if let Some(warning) = trace.warning() {
+                sender.warn(warning);
+            }
             for part in split_trace(&trace.spans) {
                 sender.send(to_traces_data(part)).await?;
             }
@@ -223,7 +226,7 @@ impl TraceReader for RemoteStorageService {
         request: Request<pb::GetTracesRequest>,
     ) -> Result<Response<Self::GetTracesStream>, Status> {
         let (context, proxy) = (request_context(&request)?, self.0.clone());
-        Ok(grpc::respond_streaming(&self.0, |sender| async move {
+        Ok(grpc::respond_streaming(&self.0, context.warnings.clone(), |sender| async move {
             let ids = parse_trace_ids(request.into_inner())?;
             send_traces(&proxy, &context, &ids, &sender).await
         }))
@@ -234,7 +237,7 @@ impl TraceReader for RemoteStorageService {
         request: Request<pb::FindRequest>,
     ) -> Result<Response<Self::FindTracesStream>, Status> {
         let (context, proxy) = (request_context(&request)?, self.0.clone());
-        Ok(grpc::respond_streaming(&self.0, |sender| async move {
+        Ok(grpc::respond_streaming(&self.0, context.warnings.clone(), |sender| async move {
             let search = parse_search(request.into_inner())?;
             let result = search.run(&proxy.start_trace_query(&context).await?).await?;
             let ids: Vec<TraceId> = result.items.iter().map(|trace| TraceId(trace.trace_id)).collect();
@@ -254,7 +257,7 @@ impl TraceReader for RemoteStorageService {
             let services = service_names(&result.items).into_iter().map(str::to_owned).collect();
             Ok((pb::GetServicesResponse { services }, result.missing))
         };
-        grpc::respond_unary(&self.0, services).await
+        grpc::respond_unary(&self.0, &context, services).await
     }
 
     async fn get_operations(
@@ -269,7 +272,7 @@ impl TraceReader for RemoteStorageService {
                 result.items.into_iter().map(|(name, span_kind)| pb::Operation { name, span_kind });
             Ok((pb::GetOperationsResponse { operations: operations.collect() }, result.missing))
         };
-        grpc::respond_unary(&self.0, operations).await
+        grpc::respond_unary(&self.0, &context, operations).await
     }
 
     async fn find_trace_i_ds(
@@ -287,7 +290,7 @@ impl TraceReader for RemoteStorageService {
             });
             Ok((pb::FindTraceIdsResponse { trace_ids: trace_ids.collect() }, result.missing))
         };
-        grpc::respond_unary(&self.0, ids).await
+        grpc::respond_unary(&self.0, &context, ids).await
     }
 
     async fn find_trace_summaries(
@@ -295,9 +298,9 @@ impl TraceReader for RemoteStorageService {
         request: Request<pb::FindRequest>,
     ) -> Result<Response<Self::FindTraceSummariesStream>, Status> {
         let (context, proxy) = (request_context(&request)?, self.0.clone());
-        Ok(grpc::respond_streaming(&self.0, |sender| async move {
+        Ok(grpc::respond_streaming(&self.0, context.warnings.clone(), |sender| async move {
             let search = parse_search(request.into_inner())?;
-            let result = search.run(&proxy.start_trace_query(&context).await?).await?;
+            let result = search.summarize(&proxy.start_trace_query(&context).await?).await?;
             for summaries in
                 split_into_batches(result.items.into_iter().map(convert_summary), Message::encoded_len)
             {
@@ -316,20 +319,25 @@ impl DependencyReader for RemoteStorageService {
     ) -> Result<Response<pb::GetDependenciesResponse>, Status> {
         let (context, params) = (request_context(&request)?, request.get_ref());
         let dependencies = async {
-            let executor = self.0.start_trace_query(&context).await?;
-            let calls = load_dependencies(
-                &executor,
-                (timestamp_to_nanos(params.start_time), timestamp_to_nanos(params.end_time)),
-            )
-            .await?;
-            let dependencies = calls.items.into_iter().map(|((parent, child), call_count)| pb::Dependency {
+            let start_ms = timestamp_to_nanos(params.start_time) / 1_000_000;
+            let end_ms = match timestamp_to_nanos(params.end_time) {
+                0 => context.now_ms.unsigned_abs(),
+                end_ns => end_ns.div_ceil(1_000_000),
+            };
+
+            let found = load_dependencies(&self.0, &context, start_ms, end_ms).await?;
+            let dependencies = found.calls.into_iter().map(|((parent, child), call_count)| pb::Dependency {
                 parent,
                 child,
                 call_count,
             });
-            Ok((pb::GetDependenciesResponse { dependencies: dependencies.collect() }, calls.missing))
+            Ok((
+                pb::GetDependenciesResponse { dependencies: dependencies.collect() },
+                found.missing,
+                found.warning,
+            ))
         };
-        grpc::respond_unary(&self.0, dependencies).await
+        grpc::respond_with_warning(&self.0, dependencies).await
     }
 }
 

@@ -25,7 +25,7 @@ use crate::api::boxed_handler::{boxed, boxed_with_path};
 use crate::api::context::RequestContext;
 use crate::api::otlp;
 use crate::api::reply::error_response_with_body;
-use crate::api::response::ApiResponse;
+use crate::api::response::{ApiResponse, join_warnings};
 use crate::api::traces::{TraceLookup, load_trace, parse_trace_id};
 use crate::state::Proxy;
 use crate::stored_spans::{ResourceGroup, group_spans};
@@ -83,7 +83,8 @@ async fn list_services(
     let execute = async {
         let result = proxy.start_trace_query(&context).await?.list_services().await?;
         Ok(ApiResponse::json(&json!({ "services": service_names(&result.items) }))
-            .with_missing_shards(result.missing))
+            .with_missing_shards(result.missing)
+            .with_warning_header(context.warning()))
     };
     Ok(proxy.observe("trace", execute).await?)
 }
@@ -98,7 +99,9 @@ async fn list_operations(
         let result = fetch_operations(&proxy, &context, service, (kind, "internal")).await?;
         let operations: Vec<Value> =
             result.items.iter().map(|(name, kind)| json!({ "name": name, "spanKind": kind })).collect();
-        Ok(ApiResponse::json(&json!({ "operations": operations })).with_missing_shards(result.missing))
+        Ok(ApiResponse::json(&json!({ "operations": operations }))
+            .with_missing_shards(result.missing)
+            .with_warning_header(context.warning()))
     };
     Ok(proxy.observe("trace", execute).await?)
 }
@@ -133,9 +136,11 @@ async fn find_summaries(
 ) -> Result<ApiResponse, JaegerV3Error> {
     let execute = async {
         let search = parse_search(&context)?;
-        let result = search.run(&proxy.start_trace_query(&context).await?).await?;
+        let result = search.summarize(&proxy.start_trace_query(&context).await?).await?;
         let summaries: Vec<Value> = result.items.iter().map(summary_to_json).collect();
-        Ok(ApiResponse::json(&json!({ "summaries": summaries })).with_missing_shards(result.missing))
+        Ok(ApiResponse::json(&json!({ "summaries": summaries }))
+            .with_missing_shards(result.missing)
+            .with_warning_header(context.warning()))
     };
     Ok(proxy.observe("trace", execute).await?)
 }
@@ -179,6 +184,9 @@ async fn find_traces(
         // trace.
         let groups = loaded.iter().flat_map(|trace| group_spans(&trace.spans)).collect();
         let response = traces_response(groups)?.with_missing_shards(executor.missing_shards(result.missing));
+        let sampling = loaded.iter().find_map(|trace| trace.warning());
+        let response =
+            response.with_warning_header(join_warnings(sampling.into_iter().chain(context.warning())));
         Ok(response.with_omitted_spans(executor.omitted_spans()).with_resources(executor))
     };
     Ok(proxy.observe("trace", execute).await?)
@@ -293,6 +301,7 @@ mod tests {
             has_no_store_header: false,
             allows_partial: false,
             now_ms: 0,
+            warnings: Default::default(),
         };
         match parse_search(&context)? {
             TraceSearchRequest::Legacy(query) => Ok(query),

@@ -154,6 +154,7 @@ mod tests {
             has_no_store_header: false,
             allows_partial: false,
             now_ms: NOW_MS,
+            warnings: Default::default(),
         }
     }
 

@@ -1,11 +1,16 @@
 //! Live tail: streams new log lines over a WebSocket or in an HTTP response.
 //!
-//! Both transports use the same poller, which queries the data nodes for the newest lines. The polled time
-//! ranges overlap because lines can arrive late, and a window of sent lines ensures that each line is sent
-//! once. Each poll goes through admission like any other query, and holds no query permit between polls, so
+//! Both transports use the same poller, which finds new lines in two ways. It rereads a window of the newest
+//! timestamps with ordinary queries, which are cheap and which every member of a federation supports. Lines that
+//! are older than the window are found by their WAL positions, which are the same on all replicas. The cursors of
+//! the sent lines ensure that each line is sent once.
+//!
+//! Each poll goes through admission like any other query, and holds no query permit between polls, so
 //! hundreds of tails do not block other queries.
 
+mod checkpoint;
 pub(super) mod http;
+mod late_scan;
 mod poller;
 pub(super) mod websocket;
 mod window;

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use axum::extract::State;
+use tricord_agent_control::{CountSource, names_span_metrics};
 use tricord_api::time::parse_duration;
 use tricord_promql::ast::{Expr, ValueType};
 use tricord_promql::format::pretty;
@@ -135,6 +136,13 @@ async fn execute_query(
     request: QueryRequest,
     shape: ResultShape,
 ) -> Result<JsonReply, Error> {
+    let sampling_warning = if names_span_metrics(&request.text) {
+        let range = promql::read_range(proxy.engine(), &request);
+        proxy.sampling_warning(context, CountSource::SpanMetrics, range).await
+    } else {
+        None
+    };
+
     let started = Instant::now();
     let result = promql::execute(proxy.engine(), &request).await;
     let elapsed = started.elapsed();
@@ -144,6 +152,7 @@ async fn execute_query(
     let stats = stats::to_json(context, &result, request.grid);
     let mut annotations = std::mem::take(&mut result.annotations).limited(MAX_ANNOTATIONS);
     annotations.warnings.extend(stats::deprecation_warning(context));
+    annotations.warnings.extend(sampling_warning);
     let missing = std::mem::take(&mut result.missing);
     let (value, resources) = (result.value, result.resources);
     let reply = JsonReply {

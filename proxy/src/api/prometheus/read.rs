@@ -2,13 +2,12 @@
 
 use axum::body::{Body, to_bytes};
 use axum::extract::{Request, State};
-use axum::http::{HeaderMap, HeaderValue, header};
 use axum::response::{IntoResponse, Response};
 use tricord_proxy_engine::Error;
 
 use crate::api::context::{read_clusters, read_tenants, with_clusters_header};
 use crate::api::params::RequestParams;
-use crate::api::reply::ErrorReply;
+use crate::api::reply::{ErrorReply, set_warning_headers};
 use crate::api::snapshot_reads::resolve_tenants;
 use crate::remote_read::{self, ReadRequest, ResponseFormat};
 use crate::state::Proxy;
@@ -28,18 +27,20 @@ pub(super) async fn handle_remote_read(
     let body = body.map_err(|error| Error::BadData(format!("cannot read the request body: {error}")))?;
     let mut request = ReadRequest::decode(tenants, &body)?;
     request.clusters = read_clusters(&with_clusters_header(params, &parts.headers));
-    match request.format {
+
+    let (mut response, warning) = match request.format {
         ResponseFormat::Samples => {
-            let body = remote_read::samples_body(&proxy, request).await?;
+            let (body, warning) = remote_read::samples_body(&proxy, request).await?;
             let headers = [("content-type", "application/x-protobuf"), ("content-encoding", "snappy")];
-            Ok((headers, body).into_response())
+            ((headers, body).into_response(), warning)
         }
         ResponseFormat::Chunks => {
-            let content_type = "application/x-streamed-protobuf; proto=prometheus.ChunkedReadResponse";
-            let mut headers = HeaderMap::new();
-            headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
-            let frames = remote_read::stream_chunks(&proxy, request).await?;
-            Ok((headers, Body::from_stream(frames)).into_response())
+            let (frames, warning) = remote_read::stream_chunks(&proxy, request).await?;
+            let headers =
+                [("content-type", "application/x-streamed-protobuf; proto=prometheus.ChunkedReadResponse")];
+            ((headers, Body::from_stream(frames)).into_response(), warning)
         }
-    }
+    };
+    set_warning_headers(response.headers_mut(), &warning);
+    Ok(response)
 }

@@ -2,6 +2,7 @@
 //! sums the usage from the heartbeats of all processes.
 
 use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
 
 use axum::http::HeaderMap;
 use tricord_api::types::admin::{
@@ -42,6 +43,7 @@ pub(super) async fn all_tenants_usage(proxy: Proxy, _: HeaderMap) -> ApiResult<T
 
 fn describe_usage(proxy: &Proxy, tenant: &Tenant, usage: &TenantUse) -> TenantUsage {
     let retention = proxy.settings().retention.class_for(tenant);
+    let size_cutoff_ms = proxy.settings().size_cutoff_ms.load(Ordering::Relaxed);
     let rejected = usage.refused.iter().map(describe_rejected).collect();
     TenantUsage {
         tenant: tenant.as_str().to_owned(),
@@ -57,6 +59,7 @@ fn describe_usage(proxy: &Proxy, tenant: &Tenant, usage: &TenantUse) -> TenantUs
         retention: TenantRetention {
             class: retention.name.clone(),
             period_ms: proxy.settings().retention_ms(tenant),
+            size_cutoff_ms: (size_cutoff_ms > i64::MIN).then_some(size_cutoff_ms),
         },
         rejected,
     }

@@ -44,7 +44,7 @@ pub(super) async fn get_rules(call: ApiCall, (): ()) -> ApiResult<RelabelRules> 
         return Err(read_only_error());
     }
 
-    let map = call.proxy.scatter().cluster().map();
+    let map = call.proxy.scatter().cluster().latest_map().await;
     if !map.is_placed() {
         return Err(Error::Unavailable("the proxy has no shard map yet; retry later".to_owned()));
     }
@@ -126,7 +126,10 @@ fn parse_series_query(
 }
 
 async fn compile(text: String) -> Result<WriteRules, Error> {
-    tricord_runtime::blocking(move || WriteRules::parse(&text)).await.map_err(|error| Error::BadData(error.0))
+    let rules = tricord_runtime::blocking(move || WriteRules::parse(&text)).await;
+    let rules = rules.map_err(|error| Error::BadData(error.0))?;
+    rules.filter_labels().try_for_each(tricord_logql::certain::check_label)?;
+    Ok(rules)
 }
 
 /// Replaces or deletes the tenant's rules, provided that they match `If-Match` and the `expected` revision.
@@ -141,7 +144,7 @@ async fn store(
     let cluster = proxy.scatter().cluster();
     let has_if_match = context.precondition != Precondition::Unconditional;
     if has_if_match {
-        let map = cluster.map();
+        let map = cluster.latest_map().await;
         let stored = map.write_rules.get(tenant.as_str());
         let (current, revision) = stored.map_or(("", 0), |rules| (&*rules.text, rules.revision));
         edit_lock::check_precondition(&context.precondition, Some(ETag::from_content(current.as_bytes())))?;
@@ -161,7 +164,7 @@ async fn store(
         Err(error) => return Err(error.into()),
     };
     tracing::info!(%tenant, revision = stored.revision, "changed write relabeling rules");
-    // Let the client read its own change from this proxy.
+    // Let the rules apply to the client's next write to this process.
     let deadline = Instant::now() + MAP_UPDATE_TIMEOUT;
     while cluster.map().version < stored.map_version && Instant::now() < deadline {
         tokio::time::sleep(MAP_POLL_INTERVAL).await;

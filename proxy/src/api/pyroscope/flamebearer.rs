@@ -65,7 +65,7 @@ async fn query_graph(
         baseline: baseline.map(|names| parse_selector(context, names)).transpose()?.map(StackSelection::from),
         detail: FrameDetail::Name,
     };
-    // The format has no warnings, so a missing shard fails the request.
+    // The body has no warnings, so a missing shard fails the request.
     let query_context = context_with_timeout(proxy, context)?.with_partial_results(false);
     let timeline = match baseline {
         Some(_) => None,

@@ -174,7 +174,7 @@ pub(super) async fn totals(call: ApiCall, params: ProfileTotalsParams) -> ApiRes
             profiles::query_totals(call.proxy.engine(), &context, selector, group_by, step_ms).await?;
         let body =
             render_body(&call.proxy, result, move |groups, _| write_totals(&profile_type, step_ms, &groups));
-        body.await?.into_reply()
+        body.await?.with_warnings(&context).into_reply()
     };
     call.proxy.observe(QUERY_KIND, execute).await
 }

@@ -1,8 +1,8 @@
 //! Renders query results in the blocking pool, within the query memory budget.
 
-use tricord_proxy_engine::Error;
 use tricord_proxy_engine::lookup::LookupResult;
 use tricord_proxy_engine::resources::QueryResources;
+use tricord_proxy_engine::{Error, QueryContext};
 use tricord_runtime::MemoryBudget;
 
 use crate::api::reply::JsonReply;
@@ -32,23 +32,33 @@ impl RenderMemory {
 }
 
 /// A response body with the missing shards, the permit and the memory reservation of its query.
-pub(super) struct RenderedBody(LookupResult<Vec<u8>>);
+pub(super) struct RenderedBody {
+    result: LookupResult<Vec<u8>>,
+    warning: Option<String>,
+}
 
 impl RenderedBody {
+    /// Adds the warnings of the queries that ran with `context`.
+    pub(super) fn with_warnings(self, context: &QueryContext) -> Self {
+        let warnings = context.warnings();
+        Self { warning: (!warnings.is_empty()).then(|| warnings.join("; ")), ..self }
+    }
+
     /// Returns the body as the `data` of the Prometheus envelope, with warnings about missing data.
     pub(super) fn into_reply<R>(self) -> ApiResult<R> {
-        let LookupResult { value, missing, resources } = self.0;
-        let reply = JsonReply::streamed(bytes_writer(value), resources);
+        let LookupResult { value, missing, resources } = self.result;
+        let reply = JsonReply::streamed(bytes_writer(value), resources).with_warning(self.warning);
         reply.with_missing_shards(missing, true).map(TypedReply::from_rendered)
     }
 
     pub(super) fn into_api_response(self, content_type: &'static str) -> ApiResponse {
-        let LookupResult { value, mut missing, resources } = self.0;
+        let LookupResult { value, mut missing, resources } = self.result;
         // Both sides of a diff report the same shards.
         missing.sort_unstable();
         missing.dedup();
         ApiResponse::streamed(content_type, bytes_writer(value))
             .with_resources(resources)
+            .with_warning_header(self.warning)
             .with_missing_shards(missing)
     }
 }
@@ -70,7 +80,7 @@ where
         let body = write(value, &mut memory)?;
         memory.reservation = QueryResources::default();
         resources.resize(body.len() as u64, &memory.budget)?;
-        Ok(RenderedBody(LookupResult { value: body, missing, resources }))
+        Ok(RenderedBody { result: LookupResult { value: body, missing, resources }, warning: None })
     };
     tricord_runtime::blocking(work).await
 }

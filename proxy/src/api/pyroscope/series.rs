@@ -67,7 +67,7 @@ pub(super) async fn select_series(proxy: &Proxy, call: &ConnectCall) -> Result<A
         let exemplars = choose_exemplars(&candidates, &group_by, start_ms, step_ms);
         encoding.encode(&totals_response(groups, &exemplars, is_average, limit))
     });
-    Ok(body.await?.into_api_response(encoding.content_type()))
+    Ok(body.await?.with_warnings(&call.context).into_api_response(encoding.content_type()))
 }
 
 fn choose_exemplars<'a>(

@@ -80,6 +80,6 @@ impl GraphQuery {
             }
             write(&sides, memory)
         });
-        body.await
+        Ok(body.await?.with_warnings(context))
     }
 }

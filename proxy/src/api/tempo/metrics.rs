@@ -2,8 +2,10 @@
 
 use axum::extract::State;
 use serde_json::Value as Json;
+use tricord_agent_control::CountSource;
 use tricord_api::time::{parse_duration, parse_rfc3339};
-use tricord_model::time_units::NANOS_PER_SECOND;
+use tricord_correlation::Period;
+use tricord_model::time_units::{NANOS_PER_MS, NANOS_PER_SECOND};
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::scatter::describe_missing;
 use tricord_proxy_engine::traceql::{MetricHints, PartialList, TraceQueryExecutor};
@@ -15,7 +17,7 @@ use tricord_traceql::value::{Value, format_duration, parse_duration_literal};
 use super::error::{TempoError, invalid_query};
 use super::render;
 use crate::api::context::RequestContext;
-use crate::api::response::ApiResponse;
+use crate::api::response::{ApiResponse, join_warnings};
 use crate::response_body::{BodyWriter, bytes_writer, chain};
 use crate::state::Proxy;
 
@@ -78,6 +80,15 @@ impl MetricsQuery {
         Ok(Self { series, grid, exemplars, hints, max_series })
     }
 
+    /// Returns [`Proxy::sampling_warning`] for the query's time range.
+    pub(super) async fn sampling_warning(&self, proxy: &Proxy, context: &RequestContext) -> Option<String> {
+        let range = Period {
+            start_ms: self.grid.after_ns() / NANOS_PER_MS,
+            end_ms: self.grid.until_ns() / NANOS_PER_MS,
+        };
+        proxy.sampling_warning(context, CountSource::Spans, range).await
+    }
+
     /// Runs the query and returns at most `maxSeries` series.
     pub(super) async fn run(
         &self,
@@ -134,24 +145,33 @@ async fn execute(
     query: MetricsQuery,
     render: RenderFn,
 ) -> Result<ApiResponse, Error> {
-    let executor = TraceQueryExecutor::start(proxy.engine(), proxy.caching_context(context)).await?;
+    let warning = query.sampling_warning(proxy, context).await;
+    let query_context = proxy.caching_context(context).with_warnings(context.warnings.clone());
+    let executor = TraceQueryExecutor::start(proxy.engine(), query_context).await?;
     let result = query.run(&executor).await?;
     let rendered_series = render(query.grid, result.items);
 
     let missing = (!result.missing.is_empty()).then(|| describe_missing(&result.missing));
     let status = if missing.is_some() { ",\"status\":\"PARTIAL\"" } else { "" };
-    let notices = missing.into_iter().chain(executor.extrapolation_notice().map(str::to_owned));
-    let message = notices
-        .reduce(|all, next| format!("{all}; {next}"))
+    let notice = sampling_notice(&executor, warning);
+    let message = join_warnings(missing.into_iter().chain(notice.clone()))
         .map(|text| format!(",\"message\":{}", Json::from(text)))
         .unwrap_or_default();
 
     let end = bytes_writer(format!(",\"metrics\":{{}}{status}{message}}}").into_bytes());
     let body = chain(bytes_writer(b"{\"series\":".to_vec()), chain(rendered_series, end));
     Ok(ApiResponse::streamed("application/json", body)
-        .with_warning_header(executor.federation_warning())
+        .with_warning_header(join_warnings(notice.into_iter().chain(context.warning())))
         .with_missing_shards(result.missing)
         .with_resources(executor))
+}
+
+/// Joins the warnings about sampling by the trace rules and by agent policies.
+pub(super) fn sampling_notice(
+    executor: &TraceQueryExecutor<'_>,
+    policy_warning: Option<String>,
+) -> Option<String> {
+    join_warnings(executor.extrapolation_notice().map(str::to_owned).into_iter().chain(policy_warning))
 }
 
 /// Parses the parameter `name` as Unix seconds, Unix nanoseconds or RFC 3339.
@@ -247,6 +267,7 @@ mod tests {
             has_no_store_header: false,
             allows_partial: false,
             now_ms: 3_600_000,
+            warnings: Default::default(),
         }
     }
 

@@ -28,10 +28,10 @@ pub(super) async fn search(
     let handler = async {
         let search = parse_search(&context)?;
         let executor = proxy.start_trace_query(&context).await?;
-        let result = search.run(&executor).await?;
+        let result = search.summarize(&executor).await?;
         let body = render::search_response(result.items, !result.missing.is_empty());
         let response = ApiResponse::streamed("application/json", body);
-        let response = response.with_warning_header(executor.federation_warning());
+        let response = response.with_warning_header(context.warning());
         Ok(response.with_missing_shards(result.missing).with_resources(executor))
     };
     Ok(proxy.observe("trace", handler).await?)
@@ -130,6 +130,7 @@ mod tests {
             has_no_store_header: false,
             allows_partial: false,
             now_ms: 0,
+            warnings: Default::default(),
         })
     }
 

@@ -11,7 +11,7 @@ use tricord_proxy_engine::scatter::{MissingShard, describe_missing};
 use tricord_proxy_engine::traceql::{IncrementalSearch, TraceQueryExecutor, TraceSearchRequest};
 
 use super::messages::{self, pb};
-use super::metrics::MetricsQuery;
+use super::metrics::{MetricsQuery, sampling_notice};
 use super::{search, tags};
 use crate::api::context::RequestContext;
 use crate::api::grpc::{self, MAX_MESSAGE_BYTES, MessageStream, ResponseSender, split_into_batches};
@@ -110,7 +110,7 @@ impl StreamingQuerier for StreamingQuerierService {
             ("end", number_param(body.end.into())),
         ];
         let (context, proxy) = (RequestContext::from_grpc(&request, params)?, self.0.clone());
-        Ok(grpc::respond_streaming(&self.0, |sender| async move {
+        Ok(grpc::respond_streaming(&self.0, context.warnings.clone(), |sender| async move {
             let search = search::parse_search(&context)?;
             send_traces(&proxy, &context, search, &sender).await
         }))
@@ -121,7 +121,7 @@ impl StreamingQuerier for StreamingQuerierService {
         request: Request<pb::TagsRequest>,
     ) -> Result<Response<Self::SearchTagsStream>, Status> {
         let (context, proxy) = (tags_context(&request)?, self.0.clone());
-        Ok(grpc::respond_streaming(&self.0, |sender| async move {
+        Ok(grpc::respond_streaming(&self.0, context.warnings.clone(), |sender| async move {
             let (names, missing) = tags::fetch_tag_names(&proxy, &context).await?;
             for tag_names in split_into_batches(names, String::len) {
                 sender.send(pb::TagsResponse { tag_names }).await?;
@@ -135,7 +135,7 @@ impl StreamingQuerier for StreamingQuerierService {
         request: Request<pb::TagsRequest>,
     ) -> Result<Response<Self::SearchTagsV2Stream>, Status> {
         let (context, proxy) = (tags_context(&request)?, self.0.clone());
-        Ok(grpc::respond_streaming(&self.0, |sender| async move {
+        Ok(grpc::respond_streaming(&self.0, context.warnings.clone(), |sender| async move {
             let (scopes, missing) = tags::fetch_tags_by_scope(&proxy, &context).await?;
             let scopes = scopes.into_iter().flat_map(|(name, tags)| {
                 let parts = split_into_batches(tags, String::len).into_iter();
@@ -154,7 +154,7 @@ impl StreamingQuerier for StreamingQuerierService {
     ) -> Result<Response<Self::SearchTagValuesStream>, Status> {
         let (context, proxy) = (values_context(&request)?, self.0.clone());
         let tag = request.into_inner().tag_name;
-        Ok(grpc::respond_streaming(&self.0, |sender| async move {
+        Ok(grpc::respond_streaming(&self.0, context.warnings.clone(), |sender| async move {
             let (values, missing) = tags::fetch_unscoped_values(&proxy, &context, tag).await?;
             for tag_values in split_into_batches(values, String::len) {
                 sender.send(pb::ValuesResponse { tag_values }).await?;
@@ -169,7 +169,7 @@ impl StreamingQuerier for StreamingQuerierService {
     ) -> Result<Response<Self::SearchTagValuesV2Stream>, Status> {
         let (context, proxy) = (values_context(&request)?, self.0.clone());
         let tag = request.into_inner().tag_name;
-        Ok(grpc::respond_streaming(&self.0, |sender| async move {
+        Ok(grpc::respond_streaming(&self.0, context.warnings.clone(), |sender| async move {
             let result = tags::fetch_scoped_values(&proxy, &context, &tag).await?;
             let values = result.items.into_iter().map(|(r#type, value)| pb::TypedValue { r#type, value });
             for tag_values in split_into_batches(values, Message::encoded_len) {
@@ -193,13 +193,15 @@ impl StreamingQuerier for StreamingQuerierService {
             ("maxSeries", number_param(body.max_series.into())),
         ];
         let (context, proxy) = (RequestContext::from_grpc(&request, params)?, self.0.clone());
-        Ok(grpc::respond_streaming(&self.0, |sender| async move {
+        Ok(grpc::respond_streaming(&self.0, context.warnings.clone(), |sender| async move {
             let query = MetricsQuery::parse_range(&context)?;
-            let executor = TraceQueryExecutor::start(proxy.engine(), proxy.caching_context(&context)).await?;
+            let warning = query.sampling_warning(&proxy, &context).await;
+            let query_context = proxy.caching_context(&context).with_warnings(context.warnings.clone());
+            let executor = TraceQueryExecutor::start(proxy.engine(), query_context).await?;
             let result = query.run(&executor).await?;
-            let extrapolation_notice = executor.extrapolation_notice();
+            let notice = sampling_notice(&executor, warning);
             let _memory = executor.into_memory();
-            let (status, message) = status_and_message(&result.missing, extrapolation_notice);
+            let (status, message) = status_and_message(&result.missing, notice.as_deref());
             let series = result.items.iter().map(|series| messages::to_series(&query.grid, series));
             // Clients merge the series of successive messages, but never replace a value that they already
             // have.
@@ -221,14 +223,15 @@ impl StreamingQuerier for StreamingQuerierService {
         let params =
             [("q", body.query.clone()), ("start", number_param(body.start)), ("end", number_param(body.end))];
         let (context, proxy) = (RequestContext::from_grpc(&request, params)?, self.0.clone());
-        Ok(grpc::respond_streaming(&self.0, |sender| async move {
+        Ok(grpc::respond_streaming(&self.0, context.warnings.clone(), |sender| async move {
             let query = MetricsQuery::parse_instant(&context)?;
+            let warning = query.sampling_warning(&proxy, &context).await;
             let executor = proxy.start_trace_query(&context).await?;
             let result = query.run(&executor).await?;
-            let extrapolation_notice = executor.extrapolation_notice();
+            let notice = sampling_notice(&executor, warning);
             let _memory = executor.into_memory();
             let series = result.items.iter().map(messages::to_instant_series).collect();
-            sender.send(instant_response(series, &result.missing, extrapolation_notice)).await?;
+            sender.send(instant_response(series, &result.missing, notice.as_deref())).await?;
             Ok(result.missing)
         }))
     }
@@ -246,7 +249,7 @@ async fn send_traces(
     let (mut steps, mut missing) = (IncrementalSearch::new(search, now_ns), Vec::new());
     while let Some(step) = steps.next_step() {
         let executor = proxy.start_trace_query(context).await?;
-        let result = step.run(&executor).await?;
+        let result = step.summarize(&executor).await?;
         let _memory = executor.into_memory();
         missing.extend(result.missing);
         let ready = steps.complete_step(result.items);

@@ -88,7 +88,9 @@ pub(super) async fn tags_v2(
         let (scopes, missing) = fetch_tags_by_scope(&proxy, &context).await?;
         let scopes: Vec<_> =
             scopes.iter().map(|(name, tags)| json!({ "name": name, "tags": tags })).collect();
-        Ok(ApiResponse::json(&json!({ "scopes": scopes })).with_missing_shards(missing))
+        Ok(ApiResponse::json(&json!({ "scopes": scopes }))
+            .with_missing_shards(missing)
+            .with_warning_header(context.warning()))
     };
     Ok(proxy.observe("trace", handler).await?)
 }
@@ -112,7 +114,9 @@ pub(super) async fn tags_v1(
 ) -> Result<ApiResponse, TempoError> {
     let handler = async {
         let (names, missing) = fetch_tag_names(&proxy, &context).await?;
-        Ok(ApiResponse::json(&json!({ "tagNames": names })).with_missing_shards(missing))
+        Ok(ApiResponse::json(&json!({ "tagNames": names }))
+            .with_missing_shards(missing)
+            .with_warning_header(context.warning()))
     };
     Ok(proxy.observe("trace", handler).await?)
 }
@@ -182,7 +186,9 @@ pub(super) async fn values_v2(
         let result = fetch_scoped_values(&proxy, &context, &tag).await?;
         let values: Vec<_> =
             result.items.iter().map(|(kind, value)| json!({ "type": kind, "value": value })).collect();
-        Ok(ApiResponse::json(&json!({ "tagValues": values })).with_missing_shards(result.missing))
+        Ok(ApiResponse::json(&json!({ "tagValues": values }))
+            .with_missing_shards(result.missing)
+            .with_warning_header(context.warning()))
     };
     Ok(proxy.observe("trace", handler).await?)
 }
@@ -195,7 +201,9 @@ pub(super) async fn values_v1(
 ) -> Result<ApiResponse, TempoError> {
     let handler = async {
         let (values, missing) = fetch_unscoped_values(&proxy, &context, tag).await?;
-        Ok(ApiResponse::json(&json!({ "tagValues": values })).with_missing_shards(missing))
+        Ok(ApiResponse::json(&json!({ "tagValues": values }))
+            .with_missing_shards(missing)
+            .with_warning_header(context.warning()))
     };
     Ok(proxy.observe("trace", handler).await?)
 }

@@ -306,6 +306,7 @@ impl DecodedSpans {
             id: record.span_id,
             parent_id: fields.parent.try_into().unwrap_or_default(),
             is_server: span.kind == Kind::Server,
+            is_client: span.kind == Kind::Client,
             start_ns: record.start_ns,
             end_ns: record.end_ns,
         });

@@ -5,10 +5,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeSet, HashMap, HashSet};
 
 use foldhash::fast::RandomState;
-use tricord_traceql::ast::{Attribute, Scope};
-use tricord_traceql::spans::{
-    AttributeValues, SpanHeader, SpanSource as TraceqlSpans, TraceTree as TraceqlTree,
-};
+use tricord_traceql::spans::{SpanHeader, find_parents};
 use tricord_traceql::value::Kind;
 
 use super::enclosing_interval::{TimeInterval, find_shortest_enclosing};
@@ -32,39 +29,11 @@ pub(super) struct SpanTree {
     pub(super) roots: Vec<u32>,
 }
 
-/// Presents span headers, without attributes, to the TraceQL tree builder.
-struct HeadersOnlyTrace<'a>(&'a [SpanHeader]);
-
-impl TraceqlSpans for HeadersOnlyTrace<'_> {
-    fn span_count(&self) -> usize {
-        self.0.len()
-    }
-
-    fn header(&self, span: usize) -> SpanHeader {
-        self.0[span]
-    }
-
-    fn member_count(&self, _: usize, _: Scope) -> usize {
-        0
-    }
-
-    fn values(&self, _: usize, _: &Attribute, _: usize) -> AttributeValues<'_> {
-        AttributeValues::default()
-    }
-
-    fn attribute_names(&self, _: usize, _: Scope) -> Vec<&str> {
-        Vec::new()
-    }
-}
-
 impl SpanTree {
     /// Builds the tree and appends placeholders for lost spans to `spans`. The parents of lost spans are
     /// unknown, so they start as roots.
     pub(super) fn new(spans: &mut Vec<AnalyzedSpan>, headers: &[SpanHeader]) -> Self {
-        let trace = HeadersOnlyTrace(headers);
-        let stored_tree = TraceqlTree::new(&trace);
-        let mut parents: Vec<Option<u32>> =
-            (0..headers.len()).map(|index| stored_tree.parent(index).map(|parent| parent as u32)).collect();
+        let mut parents = find_parents(headers);
         add_lost_spans(spans, headers, &mut parents);
         infer_lost_services(spans, &parents);
         let mut subtrees = UnionFind::new(spans.len());
@@ -76,8 +45,9 @@ impl SpanTree {
             (0..).zip(&parents).filter(|(_, parent)| parent.is_none()).map(|(index, _)| index).collect();
         let duration = |index: &u32| spans[*index as usize].duration_ns();
         let longest = roots.iter().copied().max_by_key(|index| (duration(index), Reverse(*index)));
-        let stored_roots =
-            (0..headers.len()).filter(|index| headers[*index].parent_id == [0; 8] && !spans[*index].is_lost);
+        let stored_roots = (0..headers.len()).filter(|index| {
+            headers[*index].parent_id == [0; 8] && parents[*index].is_none() && !spans[*index].is_lost
+        });
         let main =
             stored_roots.max_by_key(|index| headers[*index].root_rank()).map(|root| root as u32).or(longest);
         roots.sort_by_key(|index| (Some(*index) != main, Reverse(duration(index)), *index));

@@ -6,13 +6,12 @@ use tricord_model::protobuf::{self, put};
 use tricord_model::{SpanRecord, agent_ids};
 use tricord_traceql::value::Kind;
 
-use super::{NO_PARENT, SCOPE_NAME, SPAN_ATTRIBUTES, parent_id, set_inferred_parent};
+use super::{NO_PARENT, SCOPE_NAME, SPAN_ATTRIBUTES, SPAN_KIND, parent_id, set_inferred_parent};
 use crate::analysis::PLACEHOLDER;
 use crate::union_find::UnionFind;
 
 /// Longer paths are ignored, which bounds the search for a prefix.
 const MAX_PATH_PARTS: usize = 64;
-const SPAN_KIND: u32 = 6;
 
 /// Returns the parts of a span's RpcID, or `None` if it is missing or invalid.
 pub(super) fn read_path(span: &SpanRecord, attribute: &str) -> Option<Vec<u32>> {

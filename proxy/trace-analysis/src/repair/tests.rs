@@ -56,7 +56,14 @@ fn check(lines: &[&str], expected: &str) {
 #[test]
 fn clears_a_self_parent_unless_a_client_span_shares_the_id() {
     check(&["aa", "ba"], "a- ba");
-    check(&["a-", "aa server"], "a- aa");
+    check(&["a-", "aa server"], "a- ?a*");
+}
+
+#[test]
+fn server_spans_with_shared_ids_move_under_their_client_spans() {
+    check(&["a- server", "ba", "ba server", "cb", "cb server"], "a- ba ?b* c? ?c*");
+    check(&["a-", "a- server", "ba server"], "a- ?a* b?");
+    check(&["a- server", "ba server", "cb"], "a- ba cb");
 }
 
 #[test]

@@ -146,9 +146,13 @@ test("an uploaded dashboard shows its values, queries only visible panels, and l
     );
     assert.match(page.url(), /var-service=mail/);
 
-    assert(!(await page.requests()).some((request) => request.url().includes("4711")));
+    // A timestamp in a URL can have the same digits.
+    const isDistantQueried = async (): Promise<boolean> =>
+      (await page.requests()).some((request) => decodeURIComponent(request.url()).includes("vector(4711)"));
+    assert(!(await isDistantQueried()));
     await panel(page, "Distant").scrollIntoViewIfNeeded();
     await panel(page, "Distant").getByText("4711").waitFor();
+    assert(await isDistantQueried());
 
     await panel(page, "Orders").scrollIntoViewIfNeeded();
     await panel(page, "Orders").getByRole("application").click();

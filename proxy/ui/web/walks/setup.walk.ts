@@ -59,7 +59,7 @@ test("job: send a new alert to Slack", () =>
       await page.waitForURL(/alerts/);
 
       await page.goto(`${server.url}/ui/on-call?tab=receivers`);
-      await page.getByText("Gets all alerts and critical incidents").waitFor();
+      await page.getByText("Gets all alerts and critical incidents, repeated every 4h").waitFor();
       await page.getByRole("button", { name: "Send test to team" }).click();
       await submit(page, { "Your name": "on-call" }, { ...AUDITED, staysOpen: true });
       await page.getByText("Delivered").waitFor();

@@ -65,6 +65,8 @@ test("job: find and read a trace", () =>
     await page.getByRole("button", { name: "Include card type" }).click();
     await page.waitForURL((url) => url.searchParams.get("q") === '{ span."card type" = "a\\"mex" }');
     await page.goBack();
+    // Until the trace's lines have loaded, the link has a general query.
+    await row(page, /giving up/).waitFor();
     await page.getByRole("main").getByRole("link", { name: "Logs" }).click();
     const lines = page.getByRole("table", { name: "Log lines" });
     for (const text of ["card rejected", "giving up"]) await lines.getByText(text).waitFor();

@@ -23,7 +23,7 @@ pub(super) fn stream_hash(labels: &Labels) -> u64 {
 }
 
 /// The key of a line group: the lines that share a timestamp, stream and shard.
-type LineGroupKey = (i64, u64);
+pub(super) type LineGroupKey = (i64, u64);
 
 /// A retained line. The greatest entry is evicted first.
 struct HeapEntry {
@@ -280,7 +280,7 @@ fn number_lines<'l>(
     }
 }
 
-fn to_owned_labels(labels: &PipelineOutputLabels) -> LineLabels {
+pub(super) fn to_owned_labels(labels: &PipelineOutputLabels) -> LineLabels {
     let mut owned = LineLabels::default();
     for (name, value, category) in labels.iter() {
         let pairs = match category {

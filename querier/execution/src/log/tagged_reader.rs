@@ -6,8 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use tricord_fragment::changes::ShardPositions;
 use tricord_model::{Labels, LogRow, Matcher, TagMapping};
-use tricord_storage::logs::{LogsQuery, LogsVisitor, RecordInfo, RecordRun, StreamCounts};
+use tricord_storage::logs::{LogArrival, LogsQuery, LogsVisitor, RecordInfo, RecordRun, StreamCounts};
 use tricord_storage::{Error, StoreReader};
 
 use super::NANOS_PER_MS;
@@ -27,6 +28,24 @@ impl TaggedReader<'_> {
             self.store.scan_logs(&segment, &mut TaggingVisitor { inner: &mut *visitor, tags, time_ms })?;
         }
         Ok(())
+    }
+
+    /// See [`StoreReader::scan_log_arrivals`]. The matchers on tags are not evaluated.
+    pub(super) fn scan_log_arrivals(
+        self,
+        query: &LogsQuery,
+        positions: &mut ShardPositions,
+        visit: &mut dyn FnMut(LogArrival<'_>) -> Result<(), Error>,
+    ) -> Result<bool, Error> {
+        let Some(tags) = self.tags else { return self.store.scan_log_arrivals(query, positions, visit) };
+        let matchers = query.matchers.iter().map(|selector| tags.without_tags(selector)).collect();
+        let query = LogsQuery { matchers, ..query.clone() };
+
+        self.store.scan_log_arrivals(&query, positions, &mut |arrival: LogArrival<'_>| {
+            let LogArrival { shard, seq, labels, time_ns } = arrival;
+            let labels = tags.labels_at(labels, time_ns.div_euclid(NANOS_PER_MS));
+            visit(LogArrival { shard, seq, labels: &labels, time_ns })
+        })
     }
 
     /// See [`StoreReader::log_streams`].

@@ -165,6 +165,7 @@ impl TestStore {
             limit,
             forward,
             cursor,
+            arrived: None,
         };
         format!("{:?}", self.run(FragmentBody::LogLines(query)).unwrap())
     }

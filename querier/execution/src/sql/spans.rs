@@ -39,12 +39,16 @@ pub(super) fn scan(
     sink: &mut dyn RowSink,
 ) -> Result<FragmentStats, Error> {
     let mut visitor = SpanScan { scan, sink, context_texts: ContextTexts::default(), spans: 0, error: None };
+    let is_sampled_out = reader.has_sampled_spans(visitor.time_range().0)?;
     reader.scan_distinct_spans(predicate, &mut visitor)?;
     match visitor.error {
         Some(error) => Err(error),
-        None => {
-            Ok(FragmentStats { spans: visitor.spans, bytes: reader.bytes_read(), ..FragmentStats::default() })
-        }
+        None => Ok(FragmentStats {
+            spans: visitor.spans,
+            bytes: reader.bytes_read(),
+            is_sampled_out,
+            ..FragmentStats::default()
+        }),
     }
 }
 

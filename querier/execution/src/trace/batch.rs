@@ -115,6 +115,24 @@ impl<'a> ScanBatch<'a> {
         Ok(())
     }
 
+    /// Keeps the rows that end in an inclusive range. A span that ends before it starts counts as ending at its start.
+    pub(super) fn retain_ending_in(
+        &self,
+        rows: &mut Vec<u32>,
+        range: (u64, u64),
+    ) -> Result<(), storage::Error> {
+        let mut end_times = match self.block() {
+            Some(block) => block.durations(rows)?,
+            None => self.map_records(rows, |span| span.end_ns.saturating_sub(span.start_ns)),
+        };
+        for (time_ns, start_ns) in end_times.iter_mut().zip(self.start_ns(rows)?) {
+            *time_ns = time_ns.saturating_add(start_ns);
+        }
+
+        retain_by(rows, &end_times, |time_ns| (range.0..=range.1).contains(&time_ns));
+        Ok(())
+    }
+
     /// Returns the encoded resource of each of `rows`.
     pub(super) fn resources(&self, rows: &[u32]) -> Vec<&[u8]> {
         let Some(block) = self.block() else { return self.map_records(rows, |span| &span.resource[..]) };

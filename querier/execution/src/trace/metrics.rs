@@ -35,6 +35,7 @@ pub(crate) struct MetricQuery {
     is_weighted: bool,
     has_zero_bucket: bool,
     is_precise: bool,
+    is_by_end: bool,
     window_ns: u64,
     limits: QueryLimits,
     /// The aggregators that no batch is using. Each batch continues with one of them, so series are created and
@@ -53,6 +54,7 @@ impl MetricQuery {
         let is_weighted = parsed.is_weighed();
         let has_zero_bucket = parsed.has_zero_bucket();
         let is_precise = parsed.is_precise();
+        let is_by_end = parsed.is_by_end();
         let Body::Series(Series::Of(metric)) = parsed.body else {
             return Err(invalid("expected a single metrics query"));
         };
@@ -71,6 +73,7 @@ impl MetricQuery {
             is_weighted,
             has_zero_bucket,
             is_precise,
+            is_by_end,
             window_ns: window_ms.unsigned_abs().saturating_mul(1_000_000),
             limits,
             idle_aggregators: Mutex::default(),
@@ -90,20 +93,25 @@ impl MetricQuery {
                 .with_sampling_weights(self.is_weighted)
                 .with_zero_bucket(self.has_zero_bucket)
                 .with_precise_buckets(self.is_precise)
+                .with_end_times(self.is_by_end)
         });
 
         // If the query depends on entire traces, the spans that make a trace match may be outside the range.
         let is_local = aggregator.is_span_local();
         let reach_ns = if is_local { 0 } else { TRACE_REACH_NS };
         let (start_ns, end_ns) = self.range();
-        let range = (start_ns.saturating_sub(reach_ns), end_ns.saturating_add(reach_ns));
+        let mut range = (start_ns.saturating_sub(reach_ns), end_ns.saturating_add(reach_ns));
+        if let Some(filter) = aggregator.local_filter().filter(|_| aggregator.is_by_end()) {
+            range.0 = rollup::earliest_start_ns(source, range, filter.required_service())?;
+        }
+        let needs_long_traces = !is_local || aggregator.is_by_end();
 
         let mut scan = MetricScan {
             query: self,
             source,
             aggregator,
             range,
-            long_traces: if is_local { LongTraces::new() } else { source.long_traces(range)? },
+            long_traces: if needs_long_traces { source.long_traces(range)? } else { LongTraces::new() },
             assembled: HashSet::new(),
             stats: FragmentStats::default(),
         };
@@ -122,7 +130,7 @@ impl MetricQuery {
         Ok(series)
     }
 
-    /// Returns the inclusive range of the start times that the steps cover.
+    /// Returns the inclusive range of the times that the steps cover.
     fn range(&self) -> (u64, u64) {
         let to_unsigned = |ns: i64| u64::try_from(ns).unwrap_or(0);
         (to_unsigned(self.grid.after_ns().saturating_add(1)), to_unsigned(self.grid.until_ns()))
@@ -165,7 +173,8 @@ impl MetricScan<'_> {
         {
             let predicate = predicate.clone().with_rollups(resolution);
             source.visit_batches(range, reach_ns, &predicate, &mut |mut batch, window, is_complete| {
-                let spans = batch.count() as u64;
+                let ending_rows = self.ending_rows(&batch)?;
+                let spans = ending_rows.as_ref().map_or(batch.count(), Vec::len) as u64;
                 self.stats.spans += spans;
                 query.scanned_spans.fetch_add(spans, Ordering::Relaxed);
                 if query.check_limits(self.aggregator.memory_bytes()).is_err()
@@ -176,7 +185,7 @@ impl MetricScan<'_> {
 
                 match batch {
                     ScanBatch::Rollup(rollup) => rollup::add_rollup(&mut self.aggregator, rollup),
-                    _ => self.add_batch(&mut batch, window, is_complete)?,
+                    _ => self.add_batch(&mut batch, ending_rows, window, is_complete)?,
                 }
                 Ok(ControlFlow::Continue(()))
             })?;
@@ -194,9 +203,23 @@ impl MetricScan<'_> {
         self.aggregator.local_filter().or(self.aggregator.required_filter())
     }
 
+    /// Returns the rows that end in the query's range, if the query counts by end times and needs no other rows.
+    fn ending_rows(&self, batch: &ScanBatch<'_>) -> Result<Option<Vec<u32>>, storage::Error> {
+        let counts_matching_rows =
+            self.aggregator.is_span_local() || self.aggregator.needs_only_trace_columns();
+        if !self.aggregator.is_by_end() || !counts_matching_rows {
+            return Ok(None);
+        }
+
+        let mut rows = batch.matching_rows(None, self.range)?;
+        batch.retain_ending_in(&mut rows, self.query.range())?;
+        Ok(Some(rows))
+    }
+
     fn add_batch(
         &mut self,
         batch: &mut ScanBatch<'_>,
+        ending_rows: Option<Vec<u32>>,
         window: Range<u64>,
         is_complete: IsTraceCompleteFn<'_>,
     ) -> Result<(), storage::Error> {
@@ -204,7 +227,11 @@ impl MetricScan<'_> {
         let lookup = if is_local { LookupRange::SameWindow } else { LookupRange::Nearby };
         let reads_columns = self.aggregator.needs_only_trace_columns();
         let match_range = if reads_columns { self.query.range() } else { self.range };
-        let rows = batch.matching_rows(self.filter(), match_range)?;
+        let rows = match (ending_rows, self.filter()) {
+            (Some(rows), Some(filter)) => filter.select_rows(&*batch, rows)?,
+            (Some(rows), None) => rows,
+            (None, filter) => batch.matching_rows(filter, match_range)?,
+        };
 
         let mut rows_by_weight: BTreeMap<u32, Vec<u32>> = BTreeMap::new();
         for TraceRun { id, weight, indexes, .. } in batch.trace_runs(&rows) {
@@ -216,7 +243,7 @@ impl MetricScan<'_> {
             if extent.is_some() || !is_complete(&id, lookup)? {
                 // Assemble the trace, so that no span is counted twice. If spans match independently, each span
                 // is counted in its own window.
-                let span_range = match is_local {
+                let span_range = match is_local && extent.is_none() {
                     true => (self.range.0.max(window.start), self.range.1.min(window.end - 1)),
                     false => assembly_range(self.range, extent),
                 };
@@ -246,7 +273,10 @@ impl MetricScan<'_> {
     /// Adds the traces that have any of `rows`. They must be complete in the batch.
     fn add_traces(&mut self, batch: &mut ScanBatch<'_>, rows: &[u32]) -> Result<(), storage::Error> {
         let mut rows = self.aggregator.narrow_rows(batch, batch.trace_rows(&batch.trace_runs(rows)))?;
-        batch.retain_in_range(&mut rows, self.query.range())?;
+        match self.aggregator.is_by_end() {
+            true => batch.retain_ending_in(&mut rows, self.query.range())?,
+            false => batch.retain_in_range(&mut rows, self.query.range())?,
+        }
 
         let rows = batch.trace_rows(&batch.trace_runs(&rows));
         for trace in batch.trace_runs(&rows) {

@@ -116,11 +116,15 @@ impl OperationScan {
             self.check_limits(counter.memory_bytes()).map_or(ControlFlow::Break(()), ControlFlow::Continue)
         })?;
 
-        let is_sampled = reader.has_sampled_spans(range.0)?;
-        let mut counter = self.requests.lock();
-        counter.has_sampled_storage |= is_sampled;
-        self.check_limits(counter.memory_bytes())?;
+        self.check_limits(self.requests.lock().memory_bytes())?;
         Ok(stats)
+    }
+
+    /// Records whether sampling may have dropped spans of one batch of shards.
+    pub(super) fn record_sampling(&self, reader: &StoreReader) -> Result<(), Error> {
+        let is_sampled = reader.has_sampled_spans(self.query.start_ns.saturating_add(1))?;
+        self.requests.lock().has_sampled_storage |= is_sampled;
+        Ok(())
     }
 
     /// Returns the operations of all batches.

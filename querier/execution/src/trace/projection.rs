@@ -41,12 +41,13 @@ fn needs_column(attribute: &Attribute) -> bool {
     !is_in_header && !attribute.is_of_trace()
 }
 
-/// Converts headers without `is_server`, which requires the kind column.
+/// Converts headers without `is_server` and `is_client`, which require the kind column.
 pub(super) fn span_headers(headers: &[storage::traces::SpanHeader]) -> Vec<SpanHeader> {
     let convert = |&storage::traces::SpanHeader { id, parent, start_ns, end_ns, .. }| SpanHeader {
         id,
         parent_id: parent.unwrap_or_default(),
         is_server: false,
+        is_client: false,
         start_ns,
         end_ns,
     };
@@ -82,7 +83,9 @@ impl<'q> ProjectedSpans<'q> {
 
         let kinds = block.column(ColumnId::Kind)?;
         for (header, code) in spans.headers.iter_mut().zip(kinds.codes(rows)) {
-            header.is_server = Kind::of_number(kinds.value(code).number()) == Kind::Server;
+            let kind = Kind::of_number(kinds.value(code).number());
+            header.is_server = kind == Kind::Server;
+            header.is_client = kind == Kind::Client;
         }
 
         for attribute in attributes.filter(|attribute| needs_column(attribute)) {

@@ -141,10 +141,12 @@ impl SpanSource for RecordSpans<'_> {
 
     fn header(&self, span: usize) -> SpanHeader {
         let record = &self.0[span];
+        let kind = span::kind_number(&record.span);
         SpanHeader {
             id: record.span_id,
             parent_id: parent_id(record),
-            is_server: span::kind_number(&record.span) == 2,
+            is_server: kind == 2,
+            is_client: kind == 3,
             start_ns: record.start_ns,
             end_ns: record.end_ns,
         }

@@ -1,11 +1,19 @@
 //! Feeds the span counts of rollups into TraceQL metrics queries.
 
+use std::ops::ControlFlow;
+
 use tricord_series::StepGrid;
-use tricord_storage::traces::{RollupGroup, RollupKey, RollupResolution, SpanRollup};
+use tricord_storage as storage;
+use tricord_storage::traces::{
+    BlockPredicate, RollupGroup, RollupKey, RollupResolution, SpanRollup, TRACE_REACH_NS,
+};
 use tricord_traceql::ast::{Attribute, Intrinsic, Scope};
 use tricord_traceql::metric::{RollupRequirements, SpanAggregator};
 use tricord_traceql::spans::{AttributeValues, SpanHeader, SpanSource, service_name};
 use tricord_traceql::value::{Kind, Status, Value};
+
+use super::batch::ScanBatch;
+use super::span_reader::SpanReader;
 
 /// The longest cell of any rollup.
 const MAX_CELL_NS: u64 = 60_000_000_000;
@@ -104,4 +112,43 @@ pub(super) fn add_rollup(aggregator: &mut SpanAggregator, rollup: &SpanRollup) {
         let bucket = Some(*duration_log2).filter(|bucket| *bucket > 0);
         aggregator.add_rollup(&RollupSpan { key, service: &service }, bucket, counts);
     }
+}
+
+/// Returns a lower bound on the start of the spans of `service` that end in the inclusive `range`, except for those
+/// longer than [`TRACE_REACH_NS`]. Spans are stored by their start, so a query by end times would otherwise read all
+/// spans of that reach.
+pub(super) fn earliest_start_ns(
+    source: &dyn SpanReader,
+    range: (u64, u64),
+    service: Option<&str>,
+) -> Result<u64, storage::Error> {
+    let resolution = RollupResolution {
+        unit_ns: MAX_CELL_NS,
+        needs_names: false,
+        needs_durations: true,
+        service: service.map(str::to_owned),
+    };
+    let predicate =
+        BlockPredicate::default().with_service(service).span_local(true).with_rollups(Some(resolution));
+    let before = (range.0.saturating_sub(TRACE_REACH_NS), range.0);
+
+    let mut earliest_ns = range.0;
+    source.visit_batches(before, 0, &predicate, &mut |batch, _, _| {
+        let ScanBatch::Rollup(rollup) = batch else {
+            let mut rows = batch.matching_rows(None, (before.0, earliest_ns))?;
+            batch.retain_ending_in(&mut rows, range)?;
+            earliest_ns = batch.start_ns(&rows)?.into_iter().fold(earliest_ns, u64::min);
+            return Ok(ControlFlow::Continue(()));
+        };
+
+        for group in &rollup.groups {
+            let max_duration_ns = 2u64.saturating_pow(u32::from(group.duration_log2));
+            let cell_ends = group.cells.iter().map(|(end_s, _)| end_s.saturating_mul(1_000_000_000));
+            for cell_end_ns in cell_ends.filter(|end_ns| end_ns.saturating_add(max_duration_ns) >= range.0) {
+                earliest_ns = earliest_ns.min(cell_end_ns.saturating_sub(MAX_CELL_NS)).max(before.0);
+            }
+        }
+        Ok(ControlFlow::Continue(()))
+    })?;
+    Ok(earliest_ns)
 }

@@ -1,4 +1,8 @@
 //! Evaluates trace sampling rules to decide which traces of a time range to keep.
+//!
+//! Ranges are sampled in order, and a decision covers only the spans of its range. The first range that has spans
+//! of a trace decides on all spans within [`SAMPLING_REACH_NS`]. Later ranges repeat that decision, which they read
+//! from the store, so it also holds after a failover or a change of the rules.
 
 use std::collections::{BTreeMap, HashSet};
 use std::ops::ControlFlow;
@@ -7,7 +11,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use foldhash::fast::RandomState;
 use tricord_model::{HeadSampling, SamplingThreshold, SpanRecord, TraceId};
 use tricord_storage::traces::{
-    BlockPredicate, RandomnessSource, SamplingDecision, TraceRun, is_selected_by_hash, sampling_weight,
+    BlockPredicate, RandomnessSource, SAMPLING_REACH_NS, SamplingDecision, TraceRun, sampling_weight,
 };
 use tricord_storage::{self as storage, StoreReader};
 use tricord_traceql::sampling::SamplingRules;
@@ -17,7 +21,6 @@ use tricord_traceql::value::Value;
 use super::large_traces::assemble_trace;
 use super::projection::Projection;
 use super::records::RecordSpans;
-use super::search::TRACE_REACH_NS;
 use super::span_reader::{LookupRange, SpanReader};
 use super::view::span;
 
@@ -71,9 +74,9 @@ impl TraceSampler<'_> {
     ) -> Result<(), storage::Error> {
         let rule = self.rules.find(spans, &TraceTree::new(spans));
         let threshold = rule.map_or(SamplingThreshold::ALL, |rule| rule.keep);
-        let already_dropped = self.was_dropped_earlier(id, spans)?;
-        let weight =
-            if already_dropped { 0 } else { self.sample_weight(id, threshold, spans, head_sampling) };
+        let own_weight = self.sample_weight(id, threshold, spans, head_sampling);
+        let inherited_weight = self.inherited_weight(id, spans, own_weight)?;
+        let weight = inherited_weight.unwrap_or(own_weight);
         self.has_dropped_traces |= weight == 0;
 
         for (source, weights) in &mut self.explicit_weights {
@@ -83,7 +86,7 @@ impl TraceSampler<'_> {
                 weights.push((*id, weight));
             }
         }
-        if already_dropped {
+        if inherited_weight.is_some() {
             return Ok(());
         }
 
@@ -106,42 +109,53 @@ impl TraceSampler<'_> {
         spans: &dyn SpanSource,
         head_sampling: HeadSampling,
     ) -> u32 {
-        if !head_sampling.keeps_all() || !self.rules.are_sampled_by_senders() {
-            let ratio =
-                threshold.max(head_sampling.threshold).probability() / head_sampling.threshold.probability();
-            let randomness = match head_sampling.randomness(id) {
-                // The ID was padded with zeros, as in DeepFlow's spans that were stored without a trace state.
-                0 => RandomnessSource::IdHash.randomness(id),
-                randomness => randomness,
-            };
-            return if threshold.keeps(randomness) { sampling_weight(id, ratio) } else { 0 };
-        }
+        let head_threshold = head_sampling.threshold;
+        let head_rate = if head_sampling.keeps_all() && self.rules.are_sampled_by_senders() {
+            let is_root = |span: &usize| spans.header(*span).parent_id == [0; 8];
+            let root = (0..spans.span_count()).find(is_root).unwrap_or_default();
+            let service = spans.values(root, &service_name(), 0);
+            let service = if let Some(Value::Text(name)) = service.items.first() { name } else { "" };
+            self.rules.head_sampling_rate(service)
+        } else {
+            head_threshold.probability()
+        };
+        let keep = threshold.probability();
+        let ratio = if keep < head_rate { keep / head_rate } else { 1.0 };
 
-        // The clients sampled without recording it in the trace state. They also decide by trace ID, but each
-        // with its own algorithm, so the rule's threshold cannot be combined with theirs.
-        let is_root = |span: &usize| spans.header(*span).parent_id == [0; 8];
-        let root = (0..spans.span_count()).find(is_root).unwrap_or_default();
-        let service = spans.values(root, &service_name(), 0);
-        let service = if let Some(Value::Text(name)) = service.items.first() { name } else { "" };
-        let ratio = (threshold.probability() / self.rules.head_sampling_rate(service)).min(1.0);
-        if is_selected_by_hash(id, ratio) { sampling_weight(id, ratio) } else { 0 }
+        // Only a recorded threshold that explains why the trace was sent shows which IDs the SDK selects. Other
+        // samplers also decide by trace ID, each with its own algorithm, and a hash is independent of them all.
+        let randomness = head_sampling.randomness(id);
+        let is_kept = if !head_sampling.keeps_all() && head_threshold.keeps(randomness) {
+            threshold.keeps(randomness)
+        } else {
+            SamplingThreshold::from_probability(ratio).keeps(RandomnessSource::IdHash.randomness(id))
+        };
+        if is_kept { sampling_weight(id, ratio) } else { 0 }
     }
 
-    /// Returns whether the trace starts before this time range and was dropped when that earlier range was
-    /// sampled.
-    fn was_dropped_earlier(&self, id: &TraceId, spans: &dyn SpanSource) -> Result<bool, storage::Error> {
+    /// Returns the weight of a trace on which an earlier range has decided, and whose statistics that range has
+    /// counted. `own_weight` is the result of the rules for the spans that are still stored.
+    fn inherited_weight(
+        &self,
+        id: &TraceId,
+        spans: &dyn SpanSource,
+        own_weight: u32,
+    ) -> Result<Option<u32>, storage::Error> {
         let headers = || (0..spans.span_count()).map(|span| spans.header(span));
-        let first_ns = headers().map(|header| header.start_ns).min().unwrap_or_default();
-        if first_ns.saturating_sub(self.start_ns) > TRACE_REACH_NS
-            || headers().any(|header| header.parent_id == [0; 8])
-        {
-            return Ok(false);
+        if headers().any(|header| header.start_ns < self.start_ns) {
+            return Ok(Some(own_weight.max(1)));
         }
-        self.reader.is_sampled_out(
-            id,
-            self.start_ns.saturating_sub(TRACE_REACH_NS),
-            self.start_ns.saturating_sub(1),
-        )
+
+        // Most traces have their root and are dropped anyway, which saves the lookup.
+        let needs_lookup = own_weight > 0 || headers().all(|header| header.parent_id != [0; 8]);
+        let was_within_reach = headers().all(|header| header.start_ns - self.start_ns < SAMPLING_REACH_NS);
+        let from_ns = self.start_ns.saturating_sub(SAMPLING_REACH_NS);
+        let was_dropped = needs_lookup
+            && was_within_reach
+            && self.reader.is_sampled_out(id, from_ns, self.start_ns.saturating_sub(1))?;
+
+        // The earlier decision cannot have known of a pin or a span that guarantees that the trace is kept.
+        Ok(was_dropped.then(|| u32::from(self.rules.protects(spans, &TraceTree::new(spans)))))
     }
 }
 
@@ -156,8 +170,8 @@ fn merge_head_sampling(known: Option<HeadSampling>, record: &SpanRecord) -> Head
     }
 }
 
-/// Evaluates `rules` on every trace that has spans in `range` (inclusive, in nanoseconds). Each trace is kept
-/// or dropped entirely. The choice among `sources` affects only the size of the decision.
+/// Evaluates `rules` on every trace that has spans in `range` (inclusive, in nanoseconds). The decisions of
+/// earlier ranges must have been applied. The choice among `sources` affects only the size of the decision.
 ///
 /// # Errors
 /// Returns [`storage::Error`] if stored data is corrupt, or [`storage::Error::Cancelled`] if `cancelled` is
@@ -170,7 +184,8 @@ pub fn evaluate_rules(
     cancelled: &AtomicBool,
 ) -> Result<SamplingResult, storage::Error> {
     let source: &dyn SpanReader = reader;
-    let assembly_range = (range.0.saturating_sub(TRACE_REACH_NS), range.1.saturating_add(TRACE_REACH_NS));
+    let assembly_range =
+        (range.0.saturating_sub(SAMPLING_REACH_NS), range.1.saturating_add(SAMPLING_REACH_NS));
     let projection = Projection::new(rules.referenced_attributes());
     let default_threshold = rules.default_threshold();
     let mut sampler = TraceSampler {
@@ -186,7 +201,7 @@ pub fn evaluate_rules(
     let mut assembled: HashSet<TraceId, RandomState> = HashSet::default();
     source.visit_batches(
         range,
-        TRACE_REACH_NS,
+        SAMPLING_REACH_NS,
         &BlockPredicate::default(),
         &mut |mut batch, _, is_complete| {
             if cancelled.load(Ordering::Relaxed) {

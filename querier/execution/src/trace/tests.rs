@@ -7,6 +7,7 @@ mod large_traces;
 mod maintenance;
 mod operation_stats;
 mod rollup;
+mod sampling;
 
 use std::path::Path;
 use std::sync::atomic::AtomicBool;

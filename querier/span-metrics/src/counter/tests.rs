@@ -57,11 +57,22 @@ fn span(service: &str, kind: u8, id: u8, parent: u8, attrs: &[(&str, &str)]) -> 
     }
 }
 
-struct TestShard(SpanCounter, Tenant);
+/// A counter, its tenant, the late periods of its period ends, and the directory of its node.
+struct TestShard(SpanCounter, Tenant, u8, ServiceDirectory);
 
 impl TestShard {
     fn new(config: &SpanMetricsConfig) -> Self {
-        Self(SpanCounter::new(Arc::new(CounterConfig::new(config))), Tenant::default())
+        Self(
+            SpanCounter::new(Arc::new(CounterConfig::new(config))),
+            Tenant::default(),
+            0,
+            ServiceDirectory::default(),
+        )
+    }
+
+    /// Returns an empty shard on the same node.
+    fn into_neighbor(self) -> Self {
+        Self(SpanCounter::new(self.0.config), self.1, self.2, self.3)
     }
 
     fn add(&mut self, spans: &[SpanRecord]) {
@@ -78,7 +89,7 @@ impl TestShard {
     }
 
     fn end_period(&mut self) -> PeriodCounts {
-        self.0.end_period().pop().map(|(_, counts)| counts).unwrap_or_default()
+        self.0.end_period(self.2, &mut self.3).pop().map(|(_, counts)| counts).unwrap_or_default()
     }
 
     /// Ends a period and returns its edges with their request and failure counts.
@@ -86,6 +97,21 @@ impl TestShard {
         let text = |key: &LabelKey| key_values(key).collect::<Vec<_>>().join(" ");
         let edges = self.end_period().edges;
         let mut rows: Vec<_> = edges.iter().map(|(key, edge)| (text(key), edge.count, edge.failed)).collect();
+        rows.sort();
+        rows
+    }
+
+    /// Ends periods until no span waits, and returns the sorted edges and unpaired spans of all of them.
+    fn drain(&mut self) -> Vec<String> {
+        let text = |key: &LabelKey| key_values(key).collect::<Vec<_>>().join(">");
+        let mut rows = Vec::new();
+        for _ in 0..3 + self.2 {
+            let PeriodCounts { edges, unpaired, .. } = self.end_period();
+            rows.extend(
+                edges.iter().map(|(key, edge)| format!("{} {}/{}", text(key), edge.failed, edge.count)),
+            );
+            rows.extend(unpaired.iter().map(|(key, count)| format!("unpaired {} {count}", text(key))));
+        }
         rows.sort();
         rows
     }
@@ -98,7 +124,7 @@ fn edge(text: &str, count: u64, failed: u64) -> (String, u64, u64) {
 #[test]
 fn skips_resources_that_opt_out() {
     let root_span = |service: &str, id: u8, value: &str| {
-        let attributes = attributes(&[("service.name", service), (OPT_OUT_ATTRIBUTE, value)]);
+        let attributes = attributes(&[("service.name", service), (SPAN_METRICS_ATTRIBUTE, value)]);
         let resource = Resource { attributes, ..Resource::default() }.encode_to_vec().into();
         SpanRecord { resource, ..span(service, SERVER, id, 0, &[]) }
     };
@@ -178,7 +204,7 @@ fn graph_includes_databases_queues_and_virtual_nodes() {
         [edge("shop bank virtual_node", 1, 1)],
         "an unpaired call expires after one more period"
     );
-    assert!(shard.0.end_period().is_empty() && shard.0.tenants.is_empty());
+    assert!(shard.0.end_period(0, &mut shard.3).is_empty() && shard.0.tenants.is_empty());
 }
 
 #[test]
@@ -210,7 +236,8 @@ fn peers_are_named_by_current_and_older_attributes() {
     check(&[host], "shop host virtual_node");
     check(&[("db.system", "redis"), host], "shop host database");
     check(&[("db.system", "redis"), ("db.name", "0"), host], "shop host database");
-    check(&[("db.system", "mysql"), ("db.name", "orders"), host], "shop orders database");
+    check(&[("db.system", "mysql"), ("db.name", "orders"), host], "shop host database");
+    check(&[("db.system", "mysql"), ("network.peer.address", "192.0.2.1"), host], "shop host database");
     check(&[("db.system", "redis")], "shop redis database");
 }
 
@@ -220,7 +247,128 @@ fn lost_server_span_does_not_create_a_node_for_the_address() {
     let mut shard = TestShard::new(&SpanMetricsConfig::default());
     shard.add(&[call(2, "80"), call(3, "80"), call(4, "81"), span("shop", SERVER, 5, 3, &[])]);
     assert_eq!(shard.edges(), [edge("web shop ", 1, 0)]);
-    assert_eq!(shard.edges(), [edge("web host virtual_node", 1, 0)], "only the call to the other port");
+    let expected = [edge("web host virtual_node", 1, 0), edge("web shop ", 1, 0)];
+    assert_eq!(shard.edges(), expected, "only the call to the other port goes to the address");
+}
+
+#[test]
+fn calls_to_a_service_that_is_down_count_for_its_edge() {
+    let call = |id| span("web", CLIENT, id, 1, &[("server.address", "host"), ("error", "")]);
+    let mut shard = TestShard::new(&SpanMetricsConfig::default());
+    shard.add(&[call(2), span("pay", SERVER, 3, 2, &[])]);
+    assert_eq!(shard.drain(), ["web>pay> 1/1"]);
+
+    shard.add(&[call(4), call(5)]);
+    assert_eq!(shard.drain(), ["web>pay> 2/2"]);
+    shard.add(&[span("pay", SERVER, 6, 4, &[])]);
+    assert_eq!(shard.drain(), ["unpaired >pay> 1"], "the call was already counted");
+
+    // An address with several services does not identify the callee.
+    shard.add(&[call(7), span("shop", SERVER, 8, 7, &[]), call(9), span("web", CLIENT, 10, 1, &[])]);
+    assert_eq!(shard.drain(), ["unpaired web>> 1", "web>host>virtual_node 1/1", "web>shop> 1/1"]);
+}
+
+#[test]
+fn calls_count_for_a_service_that_only_another_shard_has_seen() {
+    let check = |peer: (&str, &str), servers: &[(&str, &str)], expected: &str| {
+        let call = || span("web", CLIENT, 2, 1, &[peer, ("error", "")]);
+        let mut shard = TestShard::new(&SpanMetricsConfig::default());
+        for scope in servers {
+            let attributes = attributes(&[("service.name", "pay"), *scope]);
+            let resource = Resource { attributes, ..Resource::default() }.encode_to_vec().into();
+            shard.add(&[call(), SpanRecord { resource, ..span("pay", SERVER, 3, 2, &[]) }]);
+            shard.drain();
+            shard = shard.into_neighbor();
+        }
+
+        shard.add(&[call()]);
+        assert_eq!(shard.drain(), [expected], "{peer:?} {servers:?}");
+    };
+    let (address, name) = (("server.address", "host"), ("peer.service", "pay"));
+    let (eu, us) = (("service.namespace", "eu"), ("service.namespace", "us"));
+    check(address, &[eu], "web>pay>>>>eu> 1/1");
+    check(address, &[eu, us], "web>host>virtual_node 1/1");
+    check(name, &[eu], "web>pay>>>>eu> 1/1");
+    check(name, &[eu, us], "web>pay>virtual_node 1/1");
+    check(name, &[("deployment.environment", "test")], "web>pay>virtual_node 1/1");
+    check(("peer.service", "pa"), &[eu], "web>pa>virtual_node 1/1");
+}
+
+#[test]
+fn directory_is_per_tenant_and_forgets_idle_services() {
+    let check = |tenant: Tenant, idle_intervals: u32, expected: &str| {
+        let mut shard = TestShard::new(&SpanMetricsConfig::default());
+        shard.add(&[span("pay", SERVER, 1, 0, &[])]);
+        shard.drain();
+        (0..idle_intervals).for_each(|_| shard.3.end_interval());
+
+        shard.1 = tenant;
+        shard.add(&[span("web", CLIENT, 2, 1, &[("peer.service", "pay")])]);
+        assert_eq!(shard.drain(), [expected]);
+    };
+    check(Tenant::default(), 240, "web>pay> 0/1");
+    check(Tenant::default(), 241, "web>pay>virtual_node 0/1");
+    check(Tenant::new("other").unwrap(), 0, "web>pay>virtual_node 0/1");
+}
+
+#[test]
+fn late_consumers_are_paired_until_their_producer_expires() {
+    let check = |lag_periods: u8, expected: &[&str]| {
+        let mut shard = TestShard::new(&SpanMetricsConfig::default());
+        shard.2 = 3;
+        shard.add(&[span("shop", PRODUCER, 2, 1, &[])]);
+        let unpaired: u64 = (0..lag_periods).flat_map(|_| shard.end_period().unpaired.into_values()).sum();
+        assert_eq!(unpaired, u64::from(lag_periods > 4));
+
+        shard.add(&[span("mail", CONSUMER, 3, 2, &[("error", "")])]);
+        assert_eq!(shard.drain(), expected);
+        assert!(shard.0.tenants.is_empty());
+    };
+    check(4, &["shop>mail>messaging_system 1/1"]);
+    check(5, &["unpaired >mail>messaging_system 1"]);
+}
+
+#[test]
+fn resent_receipt_counts_once_while_its_producer_waits() {
+    let mut shard = TestShard::new(&SpanMetricsConfig::default());
+    shard.2 = 3;
+    let consumed =
+        [SpanRecord { trace_id: TraceId([9; 16]), ..span("mail", CONSUMER, 3, 0, &[("link", "2")]) }];
+    shard.add_receipts(&consumed);
+    assert_eq!(shard.edges(), []);
+    shard.add(&[span("shop", PRODUCER, 2, 1, &[])]);
+    assert_eq!(shard.edges(), [edge("shop mail messaging_system", 1, 0)]);
+
+    (0..3).for_each(|_| drop(shard.end_period()));
+    shard.add_receipts(&consumed);
+    assert!(shard.drain().is_empty());
+}
+
+#[test]
+fn chain_with_shared_ids_has_its_edges_in_any_order() {
+    let check = |attrs: &[(&str, &str)], first_period_len: usize| {
+        let chain = [
+            span("web", CLIENT, 1, 0, attrs),
+            span("pay", SERVER, 1, 0, attrs),
+            span("pay", CLIENT, 2, 1, attrs),
+            span("bank", SERVER, 2, 1, attrs),
+        ];
+        for permutation in 0..24 {
+            let mut remaining = chain.to_vec();
+            let order = [permutation % 4, permutation / 4 % 3, permutation / 12, 0];
+            let spans = order.map(|index| remaining.remove(index));
+
+            let mut shard = TestShard::new(&SpanMetricsConfig::default());
+            shard.add(&spans[..first_period_len]);
+            let mut edges = shard.edges();
+            shard.add(&spans[first_period_len..]);
+            (0..2).for_each(|_| edges.extend(shard.edges()));
+            edges.sort();
+            assert_eq!(edges, [edge("pay bank ", 1, 0), edge("web pay ", 1, 0)], "{order:?}");
+        }
+    };
+    check(&[], 4);
+    (1..=4).for_each(|first_period_len| check(&[("network.local.address", "192.0.2.1")], first_period_len));
 }
 
 /// Returns the spans of a trace in which `web` calls `shop`, which uses a database and sends a message, and
@@ -313,6 +461,36 @@ fn counts_each_message_in_any_order() {
         order.into_iter().for_each(|spans| shard.add(spans));
         assert_eq!(shard.edges(), [edge("shop mail messaging_system", 2, 0)]);
         (0..2).for_each(|_| drop(shard.end_period()));
+    }
+}
+
+#[test]
+fn counts_the_spans_whose_weight_is_ignored() {
+    for (state, expected) in [
+        ("ot=th:ffffff8", 1),
+        ("ot=th:ffffff", 0),
+        ("ot=th:0", 0),
+        ("a=b, ot=rv:1;th:C", 1),
+        ("ot=th:", 1),
+        ("ot=th:00,a=width:9", 0),
+    ] {
+        let mut shard = TestShard::new(&SpanMetricsConfig::default());
+        shard.add(&[span("web", INTERNAL, 2, 1, &[("state", state)])]);
+        assert_eq!(shard.end_period().root_sampled, expected, "{state}");
+    }
+}
+
+#[test]
+fn counts_the_roots_whose_jaeger_rate_is_invalid() {
+    for (kind, sampler, rate, expected) in [
+        (SERVER, "probabilistic", "1e-9", 1),
+        (INTERNAL, "probabilistic", "half", 1),
+        (SERVER, "probabilistic", "1.0", 0),
+        (SERVER, "const", "true", 0),
+    ] {
+        let mut shard = TestShard::new(&SpanMetricsConfig::default());
+        shard.add(&[span("web", kind, 1, 0, &[("sampler.type", sampler), ("sampler.param", rate)])]);
+        assert_eq!(shard.end_period().root_sampled, expected, "{rate}");
     }
 }
 

@@ -57,6 +57,16 @@ impl WindowCopies<'_> {
 pub(super) struct RangeChecksums(pub(super) BTreeMap<NodeId, pb::ChecksumResponse>);
 
 impl RangeChecksums {
+    /// Includes the checksums of metric groups if every replica has sent them.
+    pub(super) fn new(mut responses: BTreeMap<NodeId, pb::ChecksumResponse>) -> Self {
+        if responses.values().all(|response| response.metric_groups.is_some()) {
+            for response in responses.values_mut() {
+                response.checksums.extend(response.metric_groups.take().unwrap_or_default().checksums);
+            }
+        }
+        Self(responses)
+    }
+
     /// Returns the start of the next range in which any replica has data.
     pub(super) fn next_start_ms(&self) -> Option<i64> {
         self.0.values().filter_map(|response| response.next_start_ms).min()
@@ -196,6 +206,23 @@ mod tests {
     fn expiring_data_is_not_a_difference() {
         assert!(range("~ab a -").first_difference().is_none());
         assert_eq!(range("ab -").first_difference().unwrap().records_by_node, "node 1: 2, node 2: 0");
+    }
+
+    #[test]
+    fn metric_groups_are_compared_only_if_all_replicas_have_them() {
+        let has_difference = |groups: &str, replicas_with_groups: usize| {
+            let mut responses = range("~abc ~ab").0;
+            let pairs = responses.values_mut().zip(range(groups).0.into_values());
+            for (response, mut group) in pairs.take(replicas_with_groups) {
+                group.checksums[0].signal = "metrics/1".to_owned();
+                response.metric_groups = Some(pb::MetricGroupChecksums { checksums: group.checksums });
+            }
+            RangeChecksums::new(responses).first_difference().is_some()
+        };
+
+        assert!(has_difference("ab a", 2));
+        assert!(!has_difference("ab ~a", 2));
+        assert!(!has_difference("ab a", 1));
     }
 
     #[test]

@@ -4,6 +4,7 @@ use tricord_model::{Signal as CatalogSignal, Tenant};
 
 use super::Compactor;
 use super::plan::{CompactionPlan, ShardSources, max_flushed_seq};
+use super::retention::has_tenant_expired;
 use super::rules::{due_rules, expired_rule_tombstones};
 use crate::catalog::encoding::{decode_key, encode, visit_records};
 use crate::generation::sst_writer::RollingSstWriter;
@@ -52,6 +53,11 @@ impl<'a> CompactionWriter<'a, '_> {
 
             let input = &shard_sources.open(core);
             for tenant in shard_sources.tenants(core)? {
+                if has_tenant_expired(core, shard_sources, &tenant, plan.now_ms) {
+                    self.dropped_spans += self.count_spans(input, &tenant)?;
+                    continue;
+                }
+
                 let split = shard_sources.split_at_deletion(&tenant);
                 if let Some((deleted, later)) = &split {
                     self.dropped_spans += self.count_spans(&deleted.open(core), &tenant)?;

@@ -1,11 +1,12 @@
 //! Plans purges: compactions that rewrite generations without deleted data and without log records that a
 //! retention rule has expired.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
 use super::plan::{CompactionPlan, ShardSources, SourceGenerations};
+use super::retention::{has_tenant_expired, is_held};
 use super::rules::{has_expired_logs, has_pending_downsampling};
 use crate::error::Error;
 use crate::generation::{GenerationReader, ReadCache};
@@ -47,7 +48,11 @@ pub(crate) fn needs_rewrite(
 ) -> Result<bool, Error> {
     let ends =
         shard_sources.sources.iter().map(|(start_ms, entry)| generation_end_ms(core, *start_ms, entry));
-    Ok(has_deleted_data(core, shard_sources)?
+    let has_held = shard_sources.sources.iter().any(|source| is_held(core, shard_sources.handle.id, source));
+    let held_tenants = if has_held { shard_sources.tenants(core)? } else { BTreeSet::new() };
+
+    Ok(held_tenants.iter().any(|tenant| has_tenant_expired(core, shard_sources, tenant, now_ms))
+        || has_deleted_data(core, shard_sources)?
         || has_expired_logs(core, shard_sources, ends.max().unwrap_or(i64::MAX), now_ms)?
         || has_pending_downsampling(core, shard_sources, now_ms)?)
 }
@@ -76,7 +81,7 @@ struct OverlappingGenerations {
     sources: SourceGenerations,
 }
 
-/// Returns the generations of a shard that tombstones or log retention rules may affect, grouped by retention
+/// Returns the generations of a shard that tombstones, rules or expired tenants may affect, grouped by retention
 /// class, start time and window count.
 pub(crate) fn purge_candidates(
     core: &StoreCore,
@@ -88,7 +93,8 @@ pub(crate) fn purge_candidates(
     let tombstones = shard.tombstones.up_to(base);
     let has_rules = !core.config.retention.log_rules().is_empty();
     let has_downsampling = core.writes_downsampled();
-    let may_remove_data = !tombstones.is_empty() || has_rules || has_downsampling;
+    let has_held = core.held_generations.lock().values().any(|held| !held.is_empty());
+    let may_remove_data = !tombstones.is_empty() || has_rules || has_downsampling || has_held;
     if !may_remove_data || shard.corruption.is_some() {
         return Vec::new();
     }
@@ -122,6 +128,7 @@ pub(crate) fn purge_candidates(
         let is_covered_by_base = sources.iter().all(|(_, entry)| entry.through <= base);
         let is_affected = |source: &(i64, ManifestEntry)| {
             applicable_tombstones(core, &tombstones, source).next().is_some()
+                || is_held(core, handle.id, source)
                 || has_rules && source.1.records[Signal::Logs] > 0
                 || has_downsampling && source.1.records[Signal::Metrics] > 0
         };

@@ -125,10 +125,14 @@ fn unpin_wal(core: &StoreCore, chosen: &mut HashSet<(ShardId, i64)>) {
     for shard in wal.shards_pinning_oldest_segment(&|shard| core.base_seq(shard)) {
         let Some(handle) = core.find(shard) else { continue };
         let state = handle.state.read();
-        let oldest = state
-            .windows
-            .iter()
-            .min_by_key(|(_, window)| window.memtables().map(|memtable| memtable.first_seq).min());
-        chosen.extend(oldest.map(|(window_ms, _)| (shard, *window_ms)));
+        let first_seqs = state.windows.iter().filter_map(|(window_ms, window)| {
+            Some((window.memtables().map(|memtable| memtable.first_seq).min()?, *window_ms))
+        });
+        let Some((first_seq, window_ms)) = first_seqs.min() else { continue };
+
+        // A flush would only write a small generation if span metrics need the same entries.
+        if state.span_metrics_backlog.trim_point().is_none_or(|trim_point| first_seq <= trim_point) {
+            chosen.insert((shard, window_ms));
+        }
     }
 }

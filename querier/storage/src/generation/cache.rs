@@ -101,6 +101,8 @@ pub(crate) enum CacheKeyKind {
     TraceHashes = 27,
     /// The span counts of a segment, or of a generation in one window, as derived from its blocks.
     SpanCounts = 28,
+    /// The time of a tenant's last record in each of several generations.
+    LastRecordTimes = 40,
 }
 
 /// Builds a cache key.

@@ -5,8 +5,9 @@
 
 use std::sync::Arc;
 
-use tricord_logql::ast::Expr;
+use tricord_logql::ast::{Expr, LogExpr};
 use tricord_logql::pipeline::{Pipeline, PipelineInput, RequiredLabels};
+use tricord_logql::{ParseError, certain};
 use tricord_model::{DeletionSpec, Labels, LogRow, Seq};
 
 use super::LogsQuery;
@@ -38,9 +39,12 @@ impl LogDeleteFilter {
             let Some(query) = &tombstone.deletion.log_query else { continue };
             let corrupt =
                 |reason: &dyn std::fmt::Display| Error::corrupt(format!("invalid log delete: {reason}"));
-            let Expr::Log(log) = tricord_logql::parse(query).map_err(|error| corrupt(&error))? else {
-                return Err(corrupt(&"expected a log query, found a metric query"));
+            // A delete has the meaning with which it was stored. The proxy has restricted a new one to certain matches.
+            let log = match tombstone.is_retention_rule() {
+                true => certain::parse_rule(query),
+                false => parse_log_query(query),
             };
+            let log = log.map_err(|error| corrupt(&error))?;
             let pipeline =
                 Pipeline::new(&log, None, &RequiredLabels::All, 0).map_err(|error| corrupt(&error))?;
             deletes.push(CompiledDelete {
@@ -86,6 +90,14 @@ impl LogDeleteFilter {
                 && range.contains(&ns_to_ms(row.time_ns))
                 && delete.pipeline.run(&record).is_some()
         })
+    }
+}
+
+/// Parses the LogQL query of a tombstone.
+pub(crate) fn parse_log_query(query: &str) -> Result<LogExpr, ParseError> {
+    match tricord_logql::parse(query)? {
+        Expr::Log(log) => Ok(log),
+        Expr::Metric(_) => Err(ParseError("expected a log query, found a metric query".to_owned())),
     }
 }
 

@@ -97,7 +97,7 @@ fn filter_chunk(
         } else if let Some(reason) =
             [stream.min_ns, stream.max_ns].iter().find_map(|ns| rules.rejection_reason(ns_to_ms(*ns)))
         {
-            add_rejection_reason(counts, &stream.labels, &reason);
+            add_rejection_reason(counts, &stream.labels, reason);
             is_fully_accepted = false;
         }
         retries.push(retry);

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tricord_logql::pipeline::RequiredColumns;
 use tricord_logql::pipeline::fields::FieldQuery;
 use tricord_model::logs::PATTERN_LABEL;
-use tricord_model::{Labels, LogRow, Matcher};
+use tricord_model::{Labels, LogRow, Matcher, Seq, ShardId};
 
 use crate::Error;
 use crate::log_block::{FilterProbe, LineFilters};
@@ -175,6 +175,19 @@ pub struct RecordInfo<'a> {
     pub has_value: bool,
     /// The names and values of the labels that the parser of [`LogsQuery::fields`] extracts, if they replace the line.
     pub fields: Option<&'a [(&'a str, &'a str)]>,
+}
+
+/// A record that a WAL entry has added.
+#[derive(Clone, Copy, Debug)]
+pub struct LogArrival<'a> {
+    /// The shard of the entry.
+    pub shard: ShardId,
+    /// The sequence number of the entry.
+    pub seq: Seq,
+    /// The labels of the record's stream.
+    pub labels: &'a Labels,
+    /// The timestamp, in nanoseconds since the Unix epoch.
+    pub time_ns: i64,
 }
 
 /// The totals of one stream in a time range.

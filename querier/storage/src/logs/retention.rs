@@ -6,12 +6,10 @@
 
 use std::sync::Arc;
 
-use tricord_logql::ParseError;
-use tricord_logql::ast::{Expr, LogExpr};
-use tricord_logql::pipeline::{Pipeline, RequiredLabels};
 use tricord_model::codec::{CodecError, Reader as ByteReader, Writer};
 use tricord_model::{DeletionSpec, ExpiredLogs, Tenant};
 
+use super::parse_log_query;
 use crate::Error;
 use crate::generation::GenerationReader;
 use crate::keys::{self, KeySection};
@@ -20,21 +18,10 @@ use crate::tombstone::Tombstone;
 /// The format version of a generation's list of applied rules.
 const VERSION: u8 = 1;
 
-/// Parses and validates the LogQL query of a log retention rule.
-///
-/// # Errors
-/// A message that explains why the query is invalid.
-pub fn parse_retention_selector(selector: &str) -> Result<LogExpr, ParseError> {
-    match tricord_logql::parse(selector)? {
-        Expr::Log(log) => Pipeline::new(&log, None, &RequiredLabels::All, 0).map(|_| log),
-        Expr::Metric(_) => Err(ParseError("expected a log query, found a metric query".to_owned())),
-    }
-}
-
-/// Converts retention rules to tombstones that delete all matching records before each rule's cutoff.
+/// Converts retention rules to tombstones that delete all certain matches before each rule's cutoff.
 pub(crate) fn to_tombstones(tenant: &Tenant, rules: &[ExpiredLogs]) -> Result<Vec<Arc<Tombstone>>, Error> {
     let to_tombstone = |rule: &ExpiredLogs| {
-        let log = parse_retention_selector(&rule.selector)
+        let log = parse_log_query(&rule.selector)
             .map_err(|reason| Error::Invalid(format!("retention_logs, {}: {reason}", rule.selector)))?;
         let start_ms = i64::MIN;
         let end_ms = rule.before_ms.saturating_sub(1);

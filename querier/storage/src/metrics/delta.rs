@@ -3,21 +3,31 @@
 //! Increments can arrive in any order. An increment that ends after the latest total produces a new total at
 //! its own timestamp. A late increment is also added, and the updated total is written one millisecond after
 //! the latest total.
+//!
+//! Senders report nothing between events, and a range with a single sample has no increase. The first total, and one
+//! that follows a silence, is therefore preceded by a *baseline*: a sample with the total before the increment.
 
 mod resolution;
 
+use std::mem::discriminant;
 use std::sync::{Arc, LazyLock};
 
 use tricord_model::{CounterResetHint, FloatHistogram, Sample, SampleValue, is_stale};
 use tricord_series::histogram::checked_sum;
 
 use super::column::histogram_bytes;
-use super::intervals::{CountedIntervals, IntervalStatus};
+use super::intervals::{CountedIntervals, DeltaInterval, IntervalStatus};
 
 /// Number of samples that repeat the old total when an idle series resumes. Together with the new sample,
 /// they fill a range of four periods, the minimum of Grafana's `$__rate_interval`. The rate then equals that
 /// of a series without a gap.
 const IDLE_PADDING_SAMPLES: u64 = 3;
+/// Two samples this far apart still share a range of five minutes for several rule evaluations.
+const MAX_BASELINE_AGE_MS: u64 = 120_000;
+/// The time between a baseline and its increment, if the increment's start is unknown or too old.
+const DEFAULT_BASELINE_AGE_MS: i64 = 15_000;
+/// A shorter interval is the duration of an event, not the time between exports.
+const MIN_EXPORT_INTERVAL_MS: u64 = 1000;
 /// Approximate memory used by the intervals of one total.
 const INTERVALS_BYTES: usize = 300;
 
@@ -151,13 +161,20 @@ fn padding_timestamps(last_ms: i64, now_ms: i64, period_ms: u64) -> impl Iterato
         .map(periods_ago)
 }
 
-/// Returns the sample that a new total had at its start time, or `None` if that time is unknown.
-pub(crate) fn zero_before(first: &Sample) -> Option<Sample> {
-    let Sample { t_ms, start_ms, value } = first;
-    (1..*t_ms).contains(start_ms).then(|| Sample {
-        t_ms: *start_ms,
-        start_ms: *start_ms,
-        value: zero_like(value),
+/// Returns the baseline to store if `increment` produces a new total, or `None` if it needs none.
+///
+/// The result depends only on the times of increments, so that the series of a classic histogram stay consistent.
+pub(crate) fn baseline(previous: Option<&DeltaState>, increment: &Sample) -> Option<Sample> {
+    let Sample { t_ms, start_ms, value } = increment;
+    if is_stale_marker(value) || previous.is_some_and(|previous| !previous.was_silent_before(increment)) {
+        return None;
+    }
+
+    let has_recent_start = (1..*t_ms).contains(start_ms) && t_ms.abs_diff(*start_ms) <= MAX_BASELINE_AGE_MS;
+    let t_ms = if has_recent_start { *start_ms } else { t_ms.saturating_sub(DEFAULT_BASELINE_AGE_MS) };
+    Some(match previous.filter(|previous| discriminant(&previous.total) == discriminant(value)) {
+        Some(previous) => Sample { t_ms, ..previous.sample() },
+        None => Sample { t_ms, start_ms: *start_ms, value: zero_like(&resolution::normalize(value)) },
     })
 }
 
@@ -188,6 +205,27 @@ impl DeltaState {
             SampleValue::Float(_) => intervals_bytes,
             SampleValue::Histogram(histogram) => intervals_bytes + histogram_bytes(histogram),
         }
+    }
+
+    /// Returns whether the series has missed a report before `increment`, or reports only on rare events.
+    fn was_silent_before(&self, increment: &Sample) -> bool {
+        if increment.t_ms <= self.end_ms {
+            return false;
+        }
+
+        let silence_ms = increment.t_ms.abs_diff(self.end_ms);
+        let length_ms = DeltaInterval::from_increment(increment).length_ms();
+        if silence_ms <= MAX_BASELINE_AGE_MS {
+            return length_ms >= MIN_EXPORT_INTERVAL_MS && silence_ms / 3 >= length_ms / 2;
+        }
+
+        // A sender with a long export interval covers all time with intervals of one length.
+        let tolerance_ms = length_ms / 10;
+        let has_same_length = self
+            .counted
+            .latest()
+            .is_some_and(|latest| latest.length_ms().abs_diff(length_ms) <= tolerance_ms);
+        !has_same_length || silence_ms.saturating_sub(length_ms) > tolerance_ms
     }
 
     fn sample(&self) -> Sample {

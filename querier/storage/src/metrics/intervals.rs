@@ -42,6 +42,10 @@ impl DeltaInterval {
         Self { start_ms: if is_usable { start_ms } else { end_ms.saturating_sub(1) }, end_ms }
     }
 
+    pub(crate) fn length_ms(&self) -> u64 {
+        self.end_ms.abs_diff(self.start_ms)
+    }
+
     fn overlaps(&self, other: &Self) -> bool {
         self.start_ms < other.end_ms && other.start_ms < self.end_ms
     }
@@ -118,6 +122,11 @@ impl CountedIntervals {
             false if interval.end_ms <= self.evicted_until_ms => IntervalStatus::Ambiguous(TOO_LATE_REASON),
             false => IntervalStatus::New,
         }
+    }
+
+    /// Returns the counted interval that ends last, if it is known.
+    pub(crate) fn latest(&self) -> Option<DeltaInterval> {
+        self.recent.last().map(|(interval, _)| *interval)
     }
 
     /// Records that an increment was counted.

@@ -4,6 +4,7 @@
 use std::sync::Arc;
 
 use tricord_model::SeriesPoints;
+use tricord_promql::downsampling::add_downsampling;
 
 /// Collects the samples of one series in WAL order. Batches are appended directly as long as their timestamps
 /// ascend.
@@ -69,12 +70,16 @@ impl SampleMerger {
         }
         let mut columns = self.out_of_order;
         columns.insert(0, self.sorted);
-        let infos = columns.iter_mut().filter_map(|column| column.downsampling.take());
-        let downsampling = infos.reduce(|mut combined, info| {
-            combined.merge(*info);
-            combined
-        });
-        SeriesPoints { downsampling, ..merge(columns).0 }
+        let downsampled: Vec<_> = columns
+            .iter_mut()
+            .filter_map(|column| column.downsampling.take().map(|info| (column.t_ms.clone(), *info)))
+            .collect();
+
+        let (mut merged, _) = merge(columns);
+        for (kept_ms, info) in downsampled {
+            add_downsampling(&mut merged, &kept_ms, info);
+        }
+        merged
     }
 }
 

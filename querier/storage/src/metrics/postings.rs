@@ -131,6 +131,14 @@ impl HeadPostings {
         self.index().by_name.range::<str, _>(later).next().map(|(name, _)| Arc::clone(name))
     }
 
+    /// Returns whether any series has a label. This does not build the index.
+    pub(crate) fn has_label(&self, name: &str) -> bool {
+        match self.index.get() {
+            Some(index) => index.by_name.contains_key(name),
+            None => self.sets.all_pairs().any(|(_, pair)| *pair.0 == *name),
+        }
+    }
+
     /// Returns the number of values of a label.
     pub(crate) fn value_count(&self, name: &str) -> usize {
         self.index().by_name.get(name).map_or(0, BTreeMap::len)

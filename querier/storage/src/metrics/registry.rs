@@ -1,18 +1,17 @@
 //! The registry of a shard's in-memory series, with lookups by fingerprint, ID and label.
 
 mod series;
+mod tenant;
 mod unix_seconds;
-
-use std::sync::LazyLock;
 
 use foldhash::HashMap;
 use hashbrown::HashTable;
-use hashbrown::hash_table::Entry;
 use roaring::RoaringBitmap;
 use smallvec::SmallVec;
 use tricord_model::codec::{CodecError, Writer};
 use tricord_model::{Epoch, Labels, Matcher, Tenant};
 
+use self::tenant::TenantSeries;
 use super::idle::IdleThresholds;
 use super::label_sets::LabelSetPool;
 use super::origins::SeriesOrigins;
@@ -29,33 +28,6 @@ const SERIES_OVERHEAD_BYTES: usize = size_of::<Option<HeadSeries>>() + 16;
 #[inline]
 pub(crate) fn hash_id(id: u32) -> u64 {
     u64::from(id).wrapping_mul(0x9e37_79b9_7f4a_7c15)
-}
-
-/// Truncates a fingerprint, which is already a hash, for use in a hash table.
-#[inline]
-fn hash_fingerprint(fingerprint: u128) -> u64 {
-    fingerprint as u64
-}
-
-/// The series indexes of one tenant in a shard.
-#[derive(Default)]
-struct TenantSeries {
-    name: Tenant,
-    /// Slots of the series that are not evicted.
-    by_fingerprint: HashTable<u32>,
-    /// Allocated for the first series, because a small tenant has only spans in most shards.
-    postings: Option<Box<HeadPostings>>,
-}
-
-impl TenantSeries {
-    fn postings(&self) -> &HeadPostings {
-        static EMPTY: LazyLock<HeadPostings> = LazyLock::new(HeadPostings::default);
-
-        match &self.postings {
-            Some(postings) => postings,
-            None => LazyLock::force(&EMPTY),
-        }
-    }
 }
 
 /// All in-memory series of a shard. Slots are assigned in arrival order and reused once they are free. A
@@ -101,7 +73,7 @@ impl SeriesRegistry {
             return number;
         }
         let number = self.tenants.len() as u32;
-        self.tenants.push(TenantSeries { name: name.clone(), ..TenantSeries::default() });
+        self.tenants.push(TenantSeries::new(name));
         self.tenant_numbers.insert(name.as_str().as_bytes().into(), number);
         number
     }
@@ -113,23 +85,20 @@ impl SeriesRegistry {
 
     /// Returns the number of a tenant's series that are not evicted.
     pub(crate) fn active_series_count(&self, tenant: u32) -> u64 {
-        self.tenants.get(tenant as usize).map_or(0, |tenant_series| tenant_series.by_fingerprint.len() as u64)
+        self.tenants.get(tenant as usize).map_or(0, TenantSeries::active_count)
     }
 
     /// Returns the tenants that have active series, with their series counts.
     pub(crate) fn series_by_tenant(&self) -> impl Iterator<Item = (&Tenant, u64)> {
-        let tenants = self
-            .tenants
-            .iter()
-            .map(|tenant_series| (&tenant_series.name, tenant_series.by_fingerprint.len() as u64));
+        let tenants = self.tenants.iter().map(|tenant| (&tenant.name, tenant.active_count()));
         tenants.filter(|(_, series)| *series > 0)
     }
 
     /// Returns the tenants that have active series, with the estimated memory usage of those series in bytes.
     pub(crate) fn bytes_by_tenant(&self) -> impl Iterator<Item = (&Tenant, usize)> {
-        let active = self.tenants.iter().filter(|tenant| !tenant.by_fingerprint.is_empty());
+        let active = self.tenants.iter().filter(|tenant| tenant.active_count() > 0);
         active.map(|tenant| {
-            (&tenant.name, tenant.by_fingerprint.len() * SERIES_OVERHEAD_BYTES + tenant.postings().bytes())
+            (&tenant.name, tenant.active_count() as usize * SERIES_OVERHEAD_BYTES + tenant.postings().bytes())
         })
     }
 
@@ -152,7 +121,7 @@ impl SeriesRegistry {
         {
             return Some(guess);
         }
-        tenant_series.by_fingerprint.find(hash_fingerprint(fingerprint), is_match).copied()
+        tenant_series.find(fingerprint, is_match)
     }
 
     /// Returns the slot of a series ID. Checks the slot `guess` first.
@@ -288,34 +257,22 @@ impl SeriesRegistry {
 
     /// Points the tenant's fingerprint index at `slot`.
     fn link_fingerprint(&mut self, tenant: u32, fingerprint: u128, slot: u32) {
-        let Self { tenants, slots, .. } = self;
-        let Some(tenant_series) = tenants.get_mut(tenant as usize) else { return };
-        let fingerprint_at = |slot: &u32| series_at(slots, *slot).map_or(0, |series| series.fingerprint);
-        let hash = |slot: &u32| hash_fingerprint(fingerprint_at(slot));
-        match tenant_series.by_fingerprint.entry(
-            hash_fingerprint(fingerprint),
-            |slot| fingerprint_at(slot) == fingerprint,
-            hash,
-        ) {
-            Entry::Occupied(mut existing) => *existing.get_mut() = slot,
-            Entry::Vacant(vacant) => drop(vacant.insert(slot)),
-        }
+        let Some(tenant_series) = self.tenants.get_mut(tenant as usize) else { return };
+        tenant_series.link(fingerprint, slot, |slot| {
+            series_at(&self.slots, slot).map_or(0, |series| series.fingerprint)
+        });
     }
 
     /// Removes a fingerprint from the tenant's index if it points at `slot`.
     fn unlink_fingerprint(&mut self, tenant: u32, fingerprint: u128, slot: u32) {
-        let Some(tenant_series) = self.tenants.get_mut(tenant as usize) else { return };
-        if let Ok(entry) = tenant_series
-            .by_fingerprint
-            .find_entry(hash_fingerprint(fingerprint), |existing| *existing == slot)
-        {
-            entry.remove();
+        if let Some(tenant_series) = self.tenants.get_mut(tenant as usize) {
+            tenant_series.unlink(fingerprint, slot);
         }
     }
 
     /// Updates the postings of a tenant and keeps `label_bytes` in sync.
     fn update_postings<R>(&mut self, tenant: u32, update: impl FnOnce(&mut HeadPostings) -> R) -> Option<R> {
-        let postings = self.tenants.get_mut(tenant as usize)?.postings.get_or_insert_default().as_mut();
+        let postings = self.tenants.get_mut(tenant as usize)?.postings_mut();
         self.label_bytes -= postings.bytes();
         let result = update(postings);
         self.label_bytes += postings.bytes();
@@ -353,12 +310,8 @@ impl SeriesRegistry {
             return;
         }
 
-        let emptied = |tenant_series: &TenantSeries| TenantSeries {
-            name: tenant_series.name.clone(),
-            ..TenantSeries::default()
-        };
         let new = Self {
-            tenants: self.tenants.iter().map(emptied).collect(),
+            tenants: self.tenants.iter().map(|tenant| TenantSeries::new(&tenant.name)).collect(),
             tenant_numbers: std::mem::take(&mut self.tenant_numbers),
             pending_rows: self.pending_rows.drain().collect(),
             next_id: self.next_id,

@@ -55,7 +55,7 @@ pub(crate) fn validate<'a, 't>(
             if let Some(reason) = reason.or_else(|| limiter.as_mut()?.admit(&header.labels)) {
                 counts.rejected_profiles += 1;
                 counts.over_series_limit += u64::from(has_valid_time);
-                add_rejection_reason(counts, &header.labels, &reason);
+                add_rejection_reason(counts, &header.labels, reason);
                 return false;
             }
 

@@ -7,6 +7,7 @@ use std::ops::ControlFlow;
 
 use tricord_model::{Labels, LogRow, Matcher, MetricMetadata, Sample, SeriesData, SeriesPoints, SpanRecord};
 use tricord_profile::{Profile, ProfileSelector, Symbols};
+use tricord_promql::downsampling::tag_kept_samples;
 
 use super::metrics::partition::SeriesPartition;
 use super::metrics::samples::SampleSelection;
@@ -50,7 +51,7 @@ impl StoreReader {
     /// Passes the tenant's records to `sink`. `days` has the start of each day to read. The store must be flushed.
     ///
     /// # Errors
-    /// [`Error::Invalid`] for a downsampled series unless `allows_downsampled` is set, or the errors of a query.
+    /// [`Error::Invalid`] for a series with summaries unless `allows_downsampled` is set, or the errors of a query.
     pub fn export(
         &self,
         days: &BTreeSet<i64>,
@@ -120,14 +121,18 @@ impl StoreReader {
             };
 
             series.sort_unstable_by(|(a, _), (b, _)| a.cmp(b));
-            for (labels, points) in series {
+            for (labels, mut points) in series {
                 self.check_cancel()?;
-                if points.downsampling.is_some() && !allows_downsampled {
+                // A series whose summaries an earlier restore has removed has nothing more to lose.
+                let has_summaries =
+                    points.downsampling.iter().flat_map(|info| &info.dropped).any(|entry| entry.count > 0);
+                if has_summaries && !allows_downsampled {
                     let message =
                         format!("series {labels} is downsampled; use --allow-approximate to restore it");
                     return Err(Error::Invalid(message));
                 }
 
+                tag_kept_samples(&mut points);
                 let limit = if points.histograms.is_empty() {
                     MAX_FLOATS_PER_RECORD
                 } else {

@@ -218,17 +218,19 @@ impl HeadScan<'_> {
         Ok(())
     }
 
-    /// Returns whether `predicate` is true for any of `ids`.
+    /// Returns whether `predicate` is true for any chunk of `ids`.
     pub(super) fn has_any(
         &mut self,
         ids: &RoaringBitmap,
-        predicate: impl Fn(&Shard, u32) -> bool,
+        predicate: impl Fn(&Shard, &[u32]) -> bool,
     ) -> Result<bool, Error> {
-        for id in ids {
-            if predicate(self.shard(), id) {
+        let mut ids = ids.iter().peekable();
+        while ids.peek().is_some() {
+            let chunk: Vec<u32> = ids.by_ref().take(self.budget.max(1)).collect();
+            if predicate(self.shard(), &chunk) {
                 return Ok(true);
             }
-            self.spend(1)?;
+            self.spend(chunk.len())?;
         }
         Ok(false)
     }

@@ -1,5 +1,6 @@
 //! Scans log records period by period, selecting them by stream labels, time range and required strings.
 
+mod arrivals;
 mod counts;
 mod minute_counts;
 mod prune;

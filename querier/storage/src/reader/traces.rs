@@ -11,6 +11,7 @@ mod requests;
 mod rollups;
 mod source;
 pub(crate) mod span_batches;
+mod stored_copies;
 mod trace_lookup;
 mod truncate;
 
@@ -129,18 +130,18 @@ impl StoreReader {
         Ok(is_found)
     }
 
-    /// Returns whether sampling dropped a trace in the time range. Call this after a lookup has found no
-    /// spans.
+    /// Returns whether sampling dropped spans of a trace from a generation that overlaps the time range.
     ///
     /// # Errors
     /// See [`StoreReader::trace`].
     pub fn is_sampled_out(&self, id: &TraceId, start_ns: u64, end_ns: u64) -> Result<bool, Error> {
         let (from_ms, until_ms) = range_to_ms(start_ns, end_ns);
-        let Some(range) = self.retained_range(from_ms, until_ms) else { return Ok(false) };
 
         for handle in self.handles.iter() {
             let generations: Vec<_> = {
                 let shard = self.lock_shard(handle)?;
+                let Some(sampled_ms) = shard.tombstones.sampled_until(&self.tenant) else { continue };
+                let Some(range) = self.retained_range(from_ms, until_ms.min(sampled_ms)) else { continue };
                 let all = self.generations(&shard, range, |_| true)?.into_iter();
                 all.map(|generation| (generation, self.pending_sampling(&shard, generation))).collect()
             };
@@ -148,9 +149,16 @@ impl StoreReader {
             for (generation, sampling) in generations {
                 let reader = self.generation_reader(generation, handle.id);
                 let first_blocks = reader.get(keys::INDEX, &keys::trace(reader.prefix(), id))?;
-                if first_blocks
-                    .is_some_and(|first_blocks| first_blocks.is_empty() || sampling.drops_trace(id))
-                {
+                let mut is_dropped = first_blocks.is_some_and(|first_blocks| first_blocks.is_empty());
+
+                // A decision may cover only a part of the generation, in which the trace has no spans.
+                if sampling.drops_trace(id) {
+                    reader.visit_trace(id, &mut |spans| {
+                        is_dropped |= spans.iter().any(|span| !sampling.keeps(id, span.start_ns));
+                        Ok(())
+                    })?;
+                }
+                if is_dropped {
                     return Ok(true);
                 }
             }

@@ -95,15 +95,9 @@ impl Shard {
             });
         }
 
-        let new_hashes: Vec<u64> = idempotency_keys
-            .hashes
-            .iter()
-            .zip(is_new)
-            .filter(|(_, is_new)| *is_new)
-            .map(|(hash, _)| *hash)
-            .collect();
+        // The hashes of resent parts are renewed, because a part is resent for as long as any of its shards is down.
         let mut dedup = self.dedup.for_tenant(tenant);
-        new_hashes.iter().for_each(|hash| dedup.insert(*hash));
+        idempotency_keys.hashes.iter().for_each(|hash| dedup.insert(*hash));
 
         let metadata = batch
             .metadata
@@ -112,7 +106,7 @@ impl Shard {
         let mut sections =
             NonSeriesSections { metadata: metadata.cloned().collect(), ..NonSeriesSections::default() };
         let [spans, ..] = &mut sections.events;
-        *spans = EntryMetadata::BatchHashes(new_hashes).to_span_section().into();
+        *spans = EntryMetadata::BatchHashes(idempotency_keys.hashes.clone()).to_span_section().into();
         Ok(ValidatedBatch { payload: payload.finish(tenant, &sections), is_empty: false, counts })
     }
 

@@ -23,7 +23,11 @@ impl SignalTables {
     #[inline]
     pub(crate) fn bytes(&self) -> usize {
         let catalog_bytes: usize = self.catalogs().into_iter().map(CatalogBuilder::bytes).sum();
-        self.metrics.bytes() + self.traces.bytes + self.logs.bytes + self.profiles.bytes + catalog_bytes
+        self.metrics.bytes()
+            + self.traces.total_bytes()
+            + self.logs.bytes
+            + self.profiles.bytes
+            + catalog_bytes
     }
 
     /// Returns the catalog records of each table.

@@ -7,10 +7,7 @@ use tricord_model::{Seq, Tenant, TraceId};
 
 use crate::shard::Shard;
 use crate::tombstone::Tombstone;
-use crate::tombstone::sampling::SamplingRange;
-use crate::traces::TRACE_REACH_NS;
-
-const TRACE_REACH_MS: i64 = (TRACE_REACH_NS / 1_000_000) as i64;
+use crate::tombstone::sampling::{SAMPLING_REACH_MS, SamplingRange};
 
 impl Shard {
     /// Returns the IDs of the in-memory traces in the windows that overlap a range.
@@ -31,13 +28,14 @@ impl Shard {
         &self,
         (first_ms, last_ms): SamplingRange,
     ) -> impl Iterator<Item = &Arc<Tombstone>> {
-        self.tombstones.pins(first_ms.saturating_sub(TRACE_REACH_MS), last_ms.saturating_add(TRACE_REACH_MS))
+        self.tombstones
+            .pins(first_ms.saturating_sub(SAMPLING_REACH_MS), last_ms.saturating_add(SAMPLING_REACH_MS))
     }
 
     /// Returns whether a tombstone is a pin that is still needed. A pin is needed until every range in which
     /// its traces may have spans has been sampled.
     pub(crate) fn is_pin_needed(&self, tombstone: &Tombstone) -> bool {
-        let end_ms = tombstone.deletion.end_ms.saturating_add(TRACE_REACH_MS);
+        let end_ms = tombstone.deletion.end_ms.saturating_add(SAMPLING_REACH_MS);
         let sampled_until_ms = self.tombstones.sampled_until(&tombstone.tenant);
         tombstone.is_pin() && sampled_until_ms.is_none_or(|until_ms| until_ms < end_ms)
     }

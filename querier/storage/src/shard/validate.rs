@@ -14,6 +14,7 @@ use super::payload::{NonSeriesSections, PayloadWriter};
 use crate::config::QUOTAS_PER_SHARD;
 use crate::ingest::{MAX_REASONS, ValidationContext, ValidationRules};
 use crate::metrics::origins::OriginRange;
+use crate::traces::rollup::ExistingSpans;
 use crate::traces::{self, EntryMetadata};
 use crate::{Error, SeriesLimits, ValidatedBatch, WriteCounts, logs, profiles};
 
@@ -46,6 +47,7 @@ impl Shard {
         mut batch: BatchView<'_>,
         rules: ValidationRules,
         cutoffs: &[DownsamplingCutoff],
+        stored_spans: &ExistingSpans,
     ) -> Result<ValidatedBatch, Error> {
         if let Some(parts) = batch.idempotency_keys.take() {
             return self.validate_idempotent_batch(tenant, &batch, &parts, rules);
@@ -85,7 +87,7 @@ impl Shard {
         let memtables = self.windows.values().flat_map(HeadWindow::memtables);
         let profile_tables = memtables.map(|memtable| &memtable.tables.profiles);
         sections.events = [
-            traces::entry::validate(&mut batch, &mut context, rules, &mut event_counts)?,
+            traces::entry::validate(&mut batch, &mut context, stored_spans, rules, &mut event_counts)?,
             logs::entry::validate(&mut batch, &mut context, rules, &mut event_counts)?,
             profiles::entry::validate(&mut batch, &mut context, profile_tables, rules, &mut event_counts)?,
         ];
@@ -95,14 +97,21 @@ impl Shard {
 
         let mut payload = PayloadWriter::with_capacity(series.len());
         let mut samples = Vec::new();
+        let mut separated = None;
         let inputs = lookups.into_iter().zip(Origin::decode_all(batch.origins));
         for ((index, view), (mut lookup, origin)) in (0u32..).zip(&mut series).zip(inputs) {
             // A point from a wrong clock must not take a series.
             let point = OriginRange::from_point(origin, view)
                 .filter(|point| retained_range.contains(&point.last_ms()));
             if let Some(point) = &point {
-                lookup =
-                    self.resolve_collisions(tenant_number, point, (view, lookup), rules.now_ms, &mut counts);
+                lookup = self.resolve_collisions(
+                    tenant_number,
+                    point,
+                    (view, lookup),
+                    &mut separated,
+                    rules.now_ms,
+                    &mut counts,
+                );
             }
             let first_point = point.filter(|_| matches!(lookup, SeriesLookup::New(_)));
 

@@ -24,12 +24,14 @@ use crate::shard::Shard;
 use crate::shard::handle::ShardHandle;
 use crate::store_core::StoreCore;
 use crate::{Error, Store};
-use records::WindowSums;
+use records::{RecordSum, WindowSums};
 
 /// Length of the time range that one call of [`Store::checksums`] reads. It divides a day.
 pub const CHECKSUM_RANGE_MS: i64 = 3 * HOUR_MS;
 /// A rule counts as due this long before its cutoff, because another node's clock may be ahead.
 const CLOCK_MARGIN_MS: i64 = HOUR_MS;
+/// Maximum number of checksums of metric groups in a response, so that it fits into an RPC message.
+const MAX_GROUP_CHECKSUMS: usize = 200_000;
 /// The position of the last change of a range that is still changing.
 const UNSETTLED: Seq = Seq(u64::MAX);
 
@@ -123,6 +125,7 @@ impl Store {
         };
 
         let mut checksums = Vec::new();
+        let mut group_checksums: Vec<pb::WindowChecksum> = Vec::new();
         for (tenant, generations) in tenants {
             let mut reader = self.reader(&[shard], &tenant, i64::MIN).with_cancel(Arc::clone(cancel));
             reader.skips_cold = true;
@@ -131,19 +134,36 @@ impl Store {
             let log_rules = policy.expired_logs(&tenant, latest_now_ms);
             let has_expired_logs = log_rules.iter().any(|rule| rule.before_ms > start_ms);
             let cutoffs = policy.downsampling().cutoffs(&tenant, latest_now_ms);
-            let is_downsampled = cutoffs.iter().any(|cutoff| cutoff.before_ms > start_ms);
+            let has_due_rule = cutoffs.iter().any(|cutoff| cutoff.before_ms > start_ms);
 
-            let mut add = |signal: &str, sums: WindowSums, has_rule: bool| {
-                checksums.extend(sums.0.into_iter().map(|(window_ms, sum)| pb::WindowChecksum {
+            let to_checksums = |signal: &str, sums: WindowSums, has_rule: bool| -> Vec<pb::WindowChecksum> {
+                let to_checksum = |(window_ms, sum): (i64, RecordSum)| pb::WindowChecksum {
                     tenant: tenant.as_str().to_owned(),
                     signal: signal.to_owned(),
                     window_ms,
                     records: sum.records,
                     hash: sum.hash,
                     may_differ: generations.is_expiring || has_rule,
-                }));
+                };
+                sums.0.into_iter().map(to_checksum).collect()
             };
-            add("metrics", records::sum_samples(&reader, &range)?, is_downsampled);
+
+            // The kept samples depend on the release, and stay after their rule is removed.
+            let mut samples = WindowSums::default();
+            let mut is_downsampled = false;
+            for (number, group) in records::sum_samples(&reader, &range)? {
+                samples.merge(&group.sums);
+                is_downsampled |= group.is_downsampled;
+                if group_checksums.len() <= MAX_GROUP_CHECKSUMS {
+                    let signal = format!("metrics/{number}");
+                    group_checksums.append(&mut to_checksums(&signal, group.sums, group.is_downsampled));
+                }
+            }
+
+            let mut add = |signal: &str, sums: WindowSums, has_rule: bool| {
+                checksums.extend(to_checksums(signal, sums, has_rule));
+            };
+            add("metrics", samples, has_due_rule || is_downsampled);
             add("logs", records::sum_logs(&reader, &range)?, has_expired_logs);
             add("traces", records::sum_spans(&reader, &range)?, false);
             add("profiles", records::sum_profiles(&reader, &range)?, false);
@@ -160,6 +180,8 @@ impl Store {
             last_change_seq: before.last_change.max(after.last_change).0,
             committed_seq: before.committed.0,
             next_start_ms: after.next_start_ms,
+            metric_groups: (group_checksums.len() <= MAX_GROUP_CHECKSUMS)
+                .then_some(pb::MetricGroupChecksums { checksums: group_checksums }),
         })
     }
 

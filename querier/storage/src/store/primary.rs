@@ -1,12 +1,17 @@
 //! The store's API for the primary: validates batches, deletes and series evictions, and returns their WAL
 //! payloads.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use tricord_model::{BatchView, DeletionSpec, ShardId, Tenant};
 
 use crate::ingest::ValidationRules;
+use crate::reader::StoreReader;
+use crate::shard::handle::ShardHandle;
 use crate::store::Store;
 use crate::tombstone::{self, TombstoneKind};
+use crate::traces::rollup::ExistingSpans;
 use crate::{Error, SeriesLimits, StoreConfig, ValidatedBatch};
 
 /// Unflushed data may always use the memory limit divided by this value, however much the series use.
@@ -55,6 +60,12 @@ impl Store {
         let counts_spans = *count_spans && *tenant != Tenant::self_monitoring() && !tenant.is_archive();
 
         let handle = self.core.handle(shard)?;
+        let has_counted_spans = counts_spans && !is_internal && !batch.spans.is_empty();
+        let stored_spans = match has_counted_spans {
+            true => self.find_stored_spans(&handle, tenant, &batch),
+            false => ExistingSpans::default(),
+        };
+
         let mut state = handle.state.write();
         state.check_not_fenced()?;
 
@@ -76,9 +87,24 @@ impl Store {
                 counts_spans,
                 series_limits,
                 is_internal,
+                writes_baselines: !is_internal,
             },
             &retention.downsampling().cutoffs(tenant, now_ms),
+            &stored_spans,
         )
+    }
+
+    /// Returns the stored copies of a batch's spans. Unreadable data has no copies, so that a client can resend it.
+    fn find_stored_spans(
+        &self,
+        handle: &Arc<ShardHandle>,
+        tenant: &Tenant,
+        batch: &BatchView<'_>,
+    ) -> ExistingSpans {
+        let handles: Arc<[Arc<ShardHandle>]> = Arc::new([Arc::clone(handle)]);
+        let core = Arc::clone(&self.core);
+        let reader = StoreReader::new(core, self.compactor.read_guard(), handles, tenant.clone(), i64::MIN);
+        reader.find_stored_copies(&batch.spans).unwrap_or_default()
     }
 
     /// Returns whether [`Store::validate`] would currently wait for a shard's lock.

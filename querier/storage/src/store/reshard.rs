@@ -148,12 +148,13 @@ impl Store {
             counts_spans: is_uncounted && self.core.config.count_spans,
             series_limits: SeriesLimits::default(),
             is_internal: false,
+            writes_baselines: false,
         };
 
         let handle = self.core.handle(shard)?;
         let mut state = handle.state.write();
         state.check_not_fenced()?;
-        state.validate(tenant, batch, rules, &[])
+        state.validate(tenant, batch, rules, &[], &Default::default())
     }
 
     /// Validates a payload of a [`SharedState`]. The result is empty if the shard already has the pin or marker.

@@ -10,7 +10,7 @@ use tricord_model::{DeletionSpec, Seq, ShardId, Tenant};
 use crate::compactor::ShardSources;
 use crate::shard::handle::ShardHandle;
 use crate::signal::Signal;
-use crate::tombstone::sampling::{EmptyRangeCache, SamplingDecision, SamplingRange};
+use crate::tombstone::sampling::{EmptyRangeCache, SAMPLING_REACH_MS, SamplingDecision, SamplingRange};
 use crate::tombstone::{self, TombstoneKind};
 use crate::{Error, Store, ValidatedBatch};
 
@@ -22,8 +22,8 @@ const MAX_DECISION_BYTES: usize = 64 << 20;
 
 impl Store {
     /// Returns, for each tenant in a shard, the earliest unsampled range that ends before `before_ms`. Skips
-    /// corrupt ranges and tenants without sampling. A range is as long as the longest compacted window, so
-    /// that each window is rewritten only once.
+    /// ranges whose traces may have corrupt spans, and tenants without sampling. A range is as long as the
+    /// longest compacted window, so that each window is rewritten only once.
     ///
     /// # Errors
     /// [`Error::UnknownShard`], or [`Error::Corrupt`] if stored data is corrupt.
@@ -64,7 +64,9 @@ impl Store {
                 continue;
             }
             let last_ms = start_ms.saturating_add(range_len_ms - 1);
-            if core.corruptions.has_corruption_in(shard, start_ms, last_ms.saturating_add(1)) {
+            let reach_start_ms = start_ms.saturating_sub(SAMPLING_REACH_MS);
+            let reach_end_ms = last_ms.saturating_add(SAMPLING_REACH_MS + 1);
+            if core.corruptions.has_corruption_in(shard, reach_start_ms, reach_end_ms) {
                 continue;
             }
 
@@ -102,7 +104,7 @@ impl Store {
     }
 
     /// Returns the time range and query of each of a tenant's pins that may match a trace with spans in the
-    /// given range. This includes pins within `TRACE_REACH_NS` of the range.
+    /// given range. This includes pins within `SAMPLING_REACH_MS` of the range.
     ///
     /// # Errors
     /// [`Error::UnknownShard`].

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use tricord_model::{Epoch, Seq, ShardId, Tenant, span_note};
 
+use crate::disk_space::has_disk_space;
 use crate::shard::payload::{NonSeriesSections, PayloadReader, PayloadWriter};
 use crate::traces::{EntryMetadata, SpanEntry};
 use crate::{Error, Store, ValidatedBatch};
@@ -16,6 +17,14 @@ impl Store {
             let state = handle.state.read();
             state.corruption.is_none() && !state.span_metrics_backlog.entries.is_empty()
         })
+    }
+
+    /// Returns whether the WAL is larger than the free disk space, or a shard has too many entries to count.
+    #[must_use]
+    pub fn is_span_backlog_full(&self) -> bool {
+        let wal_bytes = self.core.wal.get().map_or(0, |wal| wal.bytes());
+        !has_disk_space(&self.core.config.dir, wal_bytes as usize)
+            || self.core.handles().iter().any(|handle| handle.state.read().span_metrics_backlog.is_full())
     }
 
     /// Returns the period end up to which a shard's span metrics have been delivered.
@@ -52,19 +61,13 @@ impl Store {
                 return Ok(Vec::new());
             }
             (
-                state.span_metrics_backlog.entries_between(after, state.committed.get()),
+                state.span_metrics_backlog.entries_between(after, state.committed.get(), max_bytes),
                 state.span_metrics_backlog.recent.take(),
             )
         };
 
         let mut found = Vec::new();
-        let mut bytes = 0;
-        for (seq, size) in pending {
-            if bytes > 0 && bytes + size > max_bytes {
-                break;
-            }
-            bytes += size;
-
+        for seq in pending {
             while recent.front().is_some_and(|(first, _)| *first < seq) {
                 recent.pop_front();
             }
@@ -84,26 +87,27 @@ impl Store {
     }
 
     /// Returns an entry that ends a period and records that metrics have been delivered up to the period end
-    /// `delivered`. The caller must append the entry in `epoch`.
+    /// `delivered`. The caller must append the entry in `epoch`. See [`SpanEntry::PeriodEnd`] for the other values.
     #[must_use]
     pub fn span_period_end_entry(
         &self,
         delivered: Seq,
         epoch: Epoch,
         has_edge_scopes: bool,
+        late_periods: u8,
     ) -> ValidatedBatch {
         ValidatedBatch {
-            payload: period_end_payload(delivered, epoch, has_edge_scopes),
+            payload: period_end_payload(delivered, epoch, has_edge_scopes, late_periods),
             ..ValidatedBatch::default()
         }
     }
 }
 
-fn period_end_payload(delivered: Seq, epoch: Epoch, has_edge_scopes: bool) -> Bytes {
+fn period_end_payload(delivered: Seq, epoch: Epoch, has_edge_scopes: bool, late_periods: u8) -> Bytes {
     let mut sections = NonSeriesSections::default();
     let [spans, ..] = &mut sections.events;
-    *spans =
-        EntryMetadata::PeriodEnd { delivered, epoch: Some(epoch), has_edge_scopes }.to_span_section().into();
+    let metadata = EntryMetadata::PeriodEnd { delivered, epoch: Some(epoch), has_edge_scopes, late_periods };
+    *spans = metadata.to_span_section().into();
     PayloadWriter::default().finish(&Tenant::self_monitoring(), &sections)
 }
 
@@ -114,7 +118,7 @@ pub(crate) fn restored_payload(payload: Bytes, epoch: Epoch) -> Bytes {
     const MAX_PERIOD_END_BYTES: usize = 256;
     match (payload.len() <= MAX_PERIOD_END_BYTES).then(|| decode_metadata(&payload)) {
         Some(Ok((_, _, Some(EntryMetadata::PeriodEnd { delivered, epoch: None, .. })))) => {
-            period_end_payload(delivered, epoch, false)
+            period_end_payload(delivered, epoch, false, 0)
         }
         _ => payload,
     }
@@ -124,8 +128,8 @@ pub(crate) fn restored_payload(payload: Bytes, epoch: Epoch) -> Bytes {
 fn decode_span_entry(bytes: &Bytes, epoch: Epoch) -> Result<Option<SpanEntry>, Error> {
     Ok(match decode_metadata(bytes)? {
         (tenant, spans, Some(EntryMetadata::CountSpans(_))) => Some(SpanEntry::Spans(tenant, spans)),
-        (_, _, Some(EntryMetadata::PeriodEnd { epoch: original, has_edge_scopes, .. })) => {
-            Some(SpanEntry::PeriodEnd { epoch: original.unwrap_or(epoch), has_edge_scopes })
+        (_, _, Some(EntryMetadata::PeriodEnd { epoch: original, has_edge_scopes, late_periods, .. })) => {
+            Some(SpanEntry::PeriodEnd { epoch: original.unwrap_or(epoch), has_edge_scopes, late_periods })
         }
         _ => None,
     })

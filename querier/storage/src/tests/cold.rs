@@ -13,6 +13,7 @@ use super::compaction::{DAY_START_MS, LATER_MS};
 use super::deletes::metric_deletion;
 use super::logs::{TestLogRecord, read_all};
 use super::replicas::replicate;
+use super::retention_classes::retention;
 use super::sampling::{SHARD, named_span};
 use super::*;
 use bucket::MemoryBucket;
@@ -289,6 +290,30 @@ fn expired_objects_are_deleted_but_unknown_ones_are_kept() {
     assert!(sweep(expiry_ms + DAY_MS + 1_000) > 0);
     let stats = node.store().cold_stats();
     assert_eq!((stats.objects, stats.bytes), (1, node.bucket.bytes()));
+}
+
+#[test]
+fn day_that_stays_for_a_longer_class_moves_and_is_not_swept() {
+    let mut node = ColdNode::new(&MemoryBucket::new());
+    node.fill(1);
+    let expected = node.results();
+    node.node.config.retention = retention(&[("long", 400)], &[(Tenant::default().as_str(), "long")]);
+    node.restart();
+
+    let now_ms = DAY_START_MS + 200 * WINDOW_MS;
+    node.store().maintain(now_ms).unwrap();
+    assert_eq!(node.store().days_to_freeze(SHARD, now_ms, now_ms, true), [DAY_START_MS]);
+
+    node.append_entry(node.store().validate_freeze(SHARD, DAY_START_MS).unwrap());
+    node.commit();
+    node.append_entry(node.store().validate_upload(&node.upload(DAY_START_MS).unwrap()).unwrap());
+    node.commit();
+    assert_eq!(node.store().sweep_cold_storage(SHARD, now_ms, 0).unwrap().removed_files, 0);
+
+    node.store().install_day(SHARD, DAY_START_MS).unwrap();
+    node.store().maintain(now_ms).unwrap();
+    assert_eq!(node.store().sweep_cold_storage(SHARD, now_ms, 0).unwrap().removed_files, 0);
+    assert!(node.results() == expected);
 }
 
 #[test]

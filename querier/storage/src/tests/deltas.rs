@@ -30,10 +30,51 @@ fn running_total_survives_restart() {
         }
     }
     let found = node.all_samples();
-    let expected =
-        [(T0 + 10, 1.0), (T0 + 20, 3.0), (T0 + 30, 7.0), (T0 + 40, 11.0), (T0 + 50, 15.0), (T0 + 60, 19.0)];
+    let expected = [
+        (T0, 0.0),
+        (T0 + 10, 1.0),
+        (T0 + 20, 3.0),
+        (T0 + 30, 7.0),
+        (T0 + 40, 11.0),
+        (T0 + 50, 15.0),
+        (T0 + 60, 19.0),
+    ];
     assert_eq!(floats(&found[&labels("d", 1)]), expected);
     assert!(found[&labels("d", 1)].iter().all(|sample| sample.start_ms == T0));
+}
+
+#[test]
+fn rare_increments_follow_a_baseline_despite_retries_and_restarts() {
+    let mut node = TestNode::new();
+    let first_ms = T0 - 1_200_000;
+    for increment in [(first_ms - 60_000, first_ms, 5.0), (T0 - 60_000, T0, 3.0)] {
+        assert_eq!(node.write(0, delta_batch(&[increment])).samples, 1);
+        node.reopen();
+        assert_eq!(node.write(0, delta_batch(&[increment])).duplicates, 1);
+    }
+
+    let expected = [(first_ms - 60_000, 0.0), (first_ms, 5.0), (T0 - 60_000, 5.0), (T0, 8.0)];
+    assert_eq!(floats(&node.all_samples()[&labels("d", 1)]), expected);
+}
+
+/// A zero among the restored samples would be a counter reset.
+#[test]
+fn restored_total_and_rollup_get_no_baseline() {
+    let batch = delta_batch(&[(T0 - 3_600_000, T0, 500.0)]).encode();
+    let (shard, tenant) = (ShardId(0), Tenant::default());
+
+    for is_restored in [true, false] {
+        let node = TestNode::new();
+        let (store, batch) = (node.store(), BatchView::read(&batch).unwrap());
+        let validated = match is_restored {
+            true => store.validate_restored(shard, &tenant, batch, false, NOW_MS),
+            false => store.validate_with_limits(shard, &tenant, batch, SeriesLimits::default(), true, NOW_MS),
+        };
+
+        let entry = WalEntry { shard, seq: Seq(1), epoch: Epoch(1), payload: validated.unwrap().payload };
+        store.append(vec![entry]).blocking_recv().unwrap().unwrap();
+        assert_eq!(floats(&node.all_samples()[&labels("d", 1)]), [(T0, 500.0)]);
+    }
 }
 
 #[test]
@@ -105,7 +146,7 @@ fn delete_leaves_the_totals_in_the_wal() {
     node.store().flush().unwrap();
     node.reopen();
     node.write(0, delta_batch(&[(T0 + 10, T0 + 20, 4.0)]));
-    assert_eq!(floats(&node.all_samples()[&labels("d", 1)]), [(T0 + 10, 1.0), (T0 + 20, 5.0)]);
+    assert_eq!(floats(&node.all_samples()[&labels("d", 1)]), [(T0, 0.0), (T0 + 10, 1.0), (T0 + 20, 5.0)]);
 }
 
 #[test]
@@ -122,7 +163,7 @@ fn truncation_restores_the_committed_total_from_its_row() {
 
     node.store().truncate(ShardId(0), Seq(1)).unwrap();
     node.write(0, delta_batch(&[(T0 + 10, T0 + 20, 4.0)]));
-    assert_eq!(floats(&node.all_samples()[&labels("d", 1)]), [(T0 + 10, 1.0), (T0 + 20, 5.0)]);
+    assert_eq!(floats(&node.all_samples()[&labels("d", 1)]), [(T0, 0.0), (T0 + 10, 1.0), (T0 + 20, 5.0)]);
 }
 
 /// When a follower leaves or joins, a new epoch starts while validated entries are not yet durable.
@@ -173,7 +214,7 @@ fn wal_keeps_a_committed_total_that_the_replay_discarded() {
 
     node.store().truncate(ShardId(0), Seq(1)).unwrap();
     node.write(0, delta_batch(&[(T0 + 10, T0 + 20, 4.0)]));
-    assert_eq!(floats(&node.all_samples()[&labels("d", 1)]), [(T0 + 10, 1.0), (T0 + 20, 5.0)]);
+    assert_eq!(floats(&node.all_samples()[&labels("d", 1)]), [(T0, 0.0), (T0 + 10, 1.0), (T0 + 20, 5.0)]);
 
     node.reopen();
     node.store().commit(ShardId(0), Seq(2));
@@ -220,7 +261,7 @@ fn running_total_continues_in_new_epoch() {
     store.append(entries).blocking_recv().unwrap().unwrap();
     assert_eq!(
         floats(&node.all_samples()[&labels("d", 1)]),
-        [(T0 + 10, 1.0), (T0 + 20, 3.0), (T0 + 30, 7.0)]
+        [(T0, 0.0), (T0 + 10, 1.0), (T0 + 20, 3.0), (T0 + 30, 7.0)]
     );
 }
 
@@ -230,8 +271,8 @@ fn stale_marker_does_not_hide_late_increment() {
     node.write(0, delta_batch(&[(T0, T0 + 10, 1.0), (T0 + 20, T0 + 30, 2.0)]));
     node.write(0, delta_batch(&[(T0 + 10, T0 + 20, 4.0), (0, T0 + 40, tricord_model::STALE_NAN)]));
     let found = floats(&node.all_samples()[&labels("d", 1)]);
-    assert_eq!(found[..3], [(T0 + 10, 1.0), (T0 + 30, 3.0), (T0 + 31, 7.0)]);
-    assert_eq!((found.len(), found[3].0), (4, T0 + 40));
+    assert_eq!(found[..4], [(T0, 0.0), (T0 + 10, 1.0), (T0 + 30, 3.0), (T0 + 31, 7.0)]);
+    assert_eq!((found.len(), found[4].0), (5, T0 + 40));
 }
 
 #[test]
@@ -266,7 +307,7 @@ fn histogram_total_survives_schema_change() {
     node.reopen();
     write(&node, histogram(1, T0 + 30, 3, &[8.0]));
     let found = &node.all_samples()[&labels("h", 1)];
-    let SampleValue::Histogram(last) = &found[2].value else { panic!("expected a histogram") };
+    let SampleValue::Histogram(last) = &found[3].value else { panic!("expected a histogram") };
     assert_eq!((last.schema, last.count, &last.positive_buckets), (0, 15.0, &vec![3.0, 12.0]));
     assert!(found.iter().all(|sample| sample.start_ms == T0), "the total must keep its start timestamp");
 }

@@ -137,6 +137,8 @@ fn compaction_stores_what_queries_compute() {
     compacted.config.retention = RetentionPolicy::with_period_ms(None);
     compacted.reopen();
     assert!(compacted.downsampled_reads(DUE_MS) == expected, "stored data is readable without its rule");
+    let response = compacted.store().checksums(ShardId(0), DAY_START_MS, DUE_MS, &Arc::default()).unwrap();
+    assert!(response.checksums[0].may_differ, "another replica may have kept other samples");
     compacted.store().close();
     assert_eq!(check(&compacted.config.dir, &|_| {}).unwrap().findings, []);
 }
@@ -234,4 +236,47 @@ fn month_is_downsampled_when_all_of_it_is_due_and_survives_a_split() {
     node.reopen();
     assert_eq!(generations(&node)[0], (0, WINDOWS_PER_DAY));
     assert!(read_series(node.reader()) == expected);
+}
+
+#[test]
+fn rewritten_samples_count_once() {
+    let mut node = TestNode::with_raw_samples();
+    node.store().compact(DUE_MS, false, &|_| true).unwrap();
+    node.config.retention = RetentionPolicy::with_period_ms(None);
+    node.reopen();
+
+    let check_counts = || {
+        let matchers = [Matcher::equal("instance", "1")];
+        for (labels, points) in node.reader().select(&matchers, DAY_START_MS - 1, END_MS, u64::MAX).unwrap() {
+            let dropped: u32 =
+                points.downsampling.as_ref().unwrap().dropped.iter().map(|entry| entry.count).sum();
+            assert!(labels.name() == "native" || points.len() + dropped as usize == 1_440, "{labels}");
+        }
+    };
+    for samples in [10, 120] {
+        let mut batch = window_batch(0);
+        batch.series.iter_mut().for_each(|series| series.samples.truncate(samples));
+        node.write_at(batch, END_MS);
+        check_counts();
+
+        node.store().flush().unwrap();
+        node.store().compact(DUE_MS, false, &|_| true).unwrap();
+        check_counts();
+    }
+}
+
+#[test]
+fn checksums_cover_metrics_that_are_not_downsampled() {
+    let node = TestNode::with_raw_samples();
+    node.write_at(batch(vec![series("humidity", 2, &[(DAY_START_MS, 1.0)])]), END_MS);
+    node.store().flush().unwrap();
+    let compared_records = || -> u64 {
+        let response = node.store().checksums(ShardId(0), DAY_START_MS, DUE_MS, &Arc::default()).unwrap();
+        let groups = response.metric_groups.unwrap().checksums;
+        groups.iter().filter(|group| !group.may_differ).map(|group| group.records).sum()
+    };
+
+    assert_eq!(compared_records(), 6 * 720 + 1);
+    node.store().compact(DUE_MS, false, &|_| true).unwrap();
+    assert_eq!(compared_records(), 1);
 }

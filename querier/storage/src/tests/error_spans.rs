@@ -1,6 +1,6 @@
 //! Tests of the separate storage of error spans, missing roll-ups, and trace pins.
 
-use tricord_model::time_units::HOUR_MS;
+use tricord_model::time_units::DAY_MS;
 
 use super::compaction::{DAY_START_MS, LATER_MS};
 use super::sampling::{SHARD, named_span, sample, write};
@@ -162,9 +162,9 @@ fn pins_last_until_their_range_is_sampled() {
     let expected = vec![((DAY_START_MS + 5, DAY_START_MS + 60_000), "{ status = error }".to_owned())];
     for _ in 0..2 {
         assert_eq!(pins(&node, range_ms), expected);
-        assert_eq!(pins(&node, (DAY_START_MS + 60_001 + HOUR_MS, LATER_MS)), []);
+        assert_eq!(pins(&node, (DAY_START_MS + 60_001 + DAY_MS, LATER_MS)), []);
         assert_eq!(
-            pins(&node, (DAY_START_MS + HOUR_MS, LATER_MS)),
+            pins(&node, (DAY_START_MS + DAY_MS, LATER_MS)),
             expected,
             "a trace can extend beyond the pinned range"
         );
@@ -178,7 +178,7 @@ fn pins_last_until_their_range_is_sampled() {
     node.store().flush().unwrap();
     node.store().clean_tombstones(LATER_MS, &|_| true).unwrap();
     assert_eq!(pins(&node, range_ms), expected, "pinned traces can continue in the next window");
-    sample(&node, (DAY_START_MS + WINDOW_MS, DAY_START_MS + 4 * WINDOW_MS - 1));
+    sample(&node, (DAY_START_MS + WINDOW_MS, DAY_START_MS + DAY_MS + WINDOW_MS - 1));
     node.store().flush().unwrap();
     node.store().clean_tombstones(LATER_MS, &|_| true).unwrap();
     assert_eq!(pins(&node, range_ms), []);

@@ -54,6 +54,18 @@ fn each_part_counts_once_in_any_batch() {
 }
 
 #[test]
+fn hash_of_a_resent_part_is_renewed() {
+    let node = TestNode::new();
+    node.store().store_epoch(ShardId(0), Epoch(1)).unwrap();
+    let resent: u64 = 0x1234_5678_9abc_def0;
+    write(&node, &[(resent, 1.0)]);
+    assert_eq!(write(&node, &[(resent, 1.0), (2, 0.0)]).duplicates, 1);
+
+    let entries = node.store().entries(ShardId(0), Seq(1), 1).unwrap().unwrap();
+    assert!(entries[0].payload.windows(8).any(|bytes| bytes == resent.to_le_bytes()));
+}
+
+#[test]
 fn idle_series_resumes_its_total_despite_retries() {
     let mut node = TestNode::new();
     node.store().store_epoch(ShardId(0), Epoch(1)).unwrap();
@@ -90,23 +102,48 @@ fn spans_stay_in_backlog_until_counted_and_retries_are_ignored() {
     node.reopen();
     let retry = node.write(0, request());
     assert_eq!((retry.spans, retry.duplicates), (0, 2));
-    append(&node, node.store().span_period_end_entry(Seq(0), Epoch(1), true));
+    append(&node, node.store().span_period_end_entry(Seq(0), Epoch(1), true, 1));
     let found = node.store().spans_to_count(shard, Seq(0), u64::MAX).unwrap();
     let [(Seq(1), SpanEntry::Spans(tenant, section)), (Seq(2), end)] = &found[..] else {
         panic!("{found:?}")
     };
-    assert_eq!(*end, SpanEntry::PeriodEnd { epoch: Epoch(1), has_edge_scopes: true });
+    assert_eq!(*end, SpanEntry::PeriodEnd { epoch: Epoch(1), has_edge_scopes: true, late_periods: 1 });
     assert_eq!((tenant, SpansView::read(section).unwrap().count()), (&Tenant::default(), 2));
     // Each period end confirms the delivery of the earlier periods, so the backlog is empty after a few
     // periods.
     for seq in 2..6 {
-        append(&node, node.store().span_period_end_entry(Seq(seq), Epoch(1), true));
+        append(&node, node.store().span_period_end_entry(Seq(seq), Epoch(1), true, 0));
     }
     assert!(!node.store().has_spans_to_count(shard));
     node.store().flush().unwrap();
     node.reopen();
     assert!(!node.store().has_spans_to_count(shard));
     assert_eq!(node.spans().len(), 2);
+}
+
+#[test]
+fn stored_spans_are_omitted_from_any_later_batch() {
+    let mut node = TestNode::with_config(|config| config.count_spans = true);
+    let check = |node: &TestNode, spans: &[SpanRecord], expected: (u64, u64)| {
+        let counts = node.write(0, Batch { spans: spans.to_vec(), ..Batch::default() });
+        assert_eq!((counts.spans, counts.duplicates), expected);
+    };
+    let first = span(1, 1, T0);
+    check(&node, &[first.clone(), span(2, 1, T0)], (2, 0));
+    check(&node, &[first.clone(), span(1, 2, T0)], (1, 1));
+
+    // The query seals the buffer.
+    assert_eq!(node.spans().len(), 3);
+    check(&node, &[first.clone(), span(1, 3, T0)], (1, 1));
+
+    node.store().flush().unwrap();
+    node.reopen();
+    let changed = SpanRecord { span: Bytes::from_static(b"changed"), ..first.clone() };
+    check(&node, &[first.clone(), changed], (1, 1));
+    check(&node, &[span(2, 1, T0), first.clone()], (0, 2));
+
+    node.delete(0, &DeletionSpec::erasure(vec![first.trace_id]).unwrap());
+    check(&node, &[first, span(2, 1, T0), span(3, 1, T0)], (2, 1));
 }
 
 fn receipt(sender: u8, start_ms: i64) -> SpanLinkReceipt<'static> {

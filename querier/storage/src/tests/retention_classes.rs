@@ -12,7 +12,7 @@ fn tenant(name: &str) -> Tenant {
 
 /// Builds a policy whose default retention is 100 windows. `classes` lists additional classes as `(name,
 /// retention in windows)`, and `tenants` lists `(tenant, class)` pairs.
-fn retention(classes: &[(&str, i64)], tenants: &[(&str, &str)]) -> RetentionPolicy {
+pub(super) fn retention(classes: &[(&str, i64)], tenants: &[(&str, &str)]) -> RetentionPolicy {
     let settings = RetentionSettings {
         classes: classes
             .iter()
@@ -39,6 +39,12 @@ fn node(tenants: &[(&str, &str)]) -> TestNode {
 
 /// Writes a sample and a span for the tenant `name` in each window, then flushes.
 fn fill(node: &TestNode, name: &str, windows: std::ops::Range<i64>, value: f64) {
+    append_windows(node, name, windows, value);
+    node.store().commit(ShardId(0), node.store().position(ShardId(0)).seq);
+    node.store().flush().unwrap();
+}
+
+fn append_windows(node: &TestNode, name: &str, windows: std::ops::Range<i64>, value: f64) {
     for window in windows {
         let t_ms = DAY_START_MS + window * WINDOW_MS;
         let batch = Batch {
@@ -47,8 +53,6 @@ fn fill(node: &TestNode, name: &str, windows: std::ops::Range<i64>, value: f64) 
         };
         node.append_as(&tenant(name), 0, batch, DAY_START_MS);
     }
-    node.store().commit(ShardId(0), node.store().position(ShardId(0)).seq);
-    node.store().flush().unwrap();
 }
 
 fn count_spans(node: &TestNode, name: &str) -> usize {
@@ -194,7 +198,39 @@ fn late_data_gets_full_retention_of_current_class() {
         node.reopen();
     }
     node.store().maintain(DAY_START_MS + 50 * WINDOW_MS).unwrap();
-    assert_eq!(values(&node), [3.0, 3.0, 3.0], "the first values have expired");
+    assert_eq!(values(&node), [1.0, 1.0, 3.0], "the first values have the longer retention too");
+    node.store().maintain(DAY_START_MS + 104 * WINDOW_MS).unwrap();
+    assert_eq!(node.sample_count(&tenant("a")), 0);
+}
+
+#[test]
+fn longer_class_keeps_only_the_stored_data_of_its_tenant() {
+    let mut node = node(&[]);
+    // The tenants share generations only if they are flushed together.
+    append_windows(&node, "a", 1..3, 1.0);
+    // This shard has no data of `a`, so its replicas on other nodes hold nothing.
+    let other_shard = batch(vec![series("a", 2, &[(DAY_START_MS + WINDOW_MS, 1.0)])]);
+    node.append_as(&tenant("b"), 1, other_shard, DAY_START_MS);
+    node.store().commit(ShardId(1), node.store().position(ShardId(1)).seq);
+    fill(&node, "b", 0..5, 1.0);
+    node.config.retention = retention(&CLASSES, &[("a", "long")]);
+    node.reopen();
+    let counts =
+        |node: &TestNode| ["a", "b"].map(|name| (node.sample_count(&tenant(name)), count_spans(node, name)));
+
+    let now_ms = DAY_START_MS + 200 * WINDOW_MS;
+    node.store().maintain(now_ms).unwrap();
+    assert_eq!(counts(&node), [(2, 2), (2, 2)], "only the shared generations are held");
+
+    node.store().clean_tombstones(now_ms, &|_| true).unwrap();
+    for _ in 0..2 {
+        node.store().maintain(now_ms).unwrap();
+        assert_eq!(counts(&node), [(2, 2), (0, 0)]);
+        node.reopen();
+    }
+
+    node.store().maintain(DAY_START_MS + 403 * WINDOW_MS).unwrap();
+    assert_eq!(counts(&node), [(0, 0), (0, 0)]);
 }
 
 #[test]

@@ -8,11 +8,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use tricord_model::codec::{CodecError, Reader, Writer};
+use tricord_model::time_units::{DAY_MS, NANOS_PER_MS};
 use tricord_model::{SamplingThreshold, Seq, ShardId, SpanRecord, Tenant, TraceId};
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::Tombstone;
 
+/// A trace whose spans start within this time of each other is kept or dropped whole.
+pub const SAMPLING_REACH_MS: i64 = DAY_MS;
+/// [`SAMPLING_REACH_MS`] in nanoseconds.
+pub const SAMPLING_REACH_NS: u64 = (SAMPLING_REACH_MS * NANOS_PER_MS) as u64;
 /// Size of the trace ID hash that identifies an exception.
 const HASH_BITS: u32 = 56;
 /// Marks [`RandomnessSource::IdHash`] in an encoded threshold. Older releases reject it as out of range.
@@ -66,14 +71,6 @@ pub fn sampling_weight(id: &TraceId, probability: f64) -> u32 {
     let random = (xxh3_64(&id.0) as u32) as f64 / f64::from(u32::MAX);
     let floor = mean_weight.floor();
     (floor as u32).saturating_add(u32::from(random < mean_weight - floor)).max(1)
-}
-
-/// Returns whether a trace is selected with `probability`. This uses a hash of the ID, so it is independent
-/// of samplers that used the ID's own random bits.
-#[must_use]
-pub fn is_selected_by_hash(id: &TraceId, probability: f64) -> bool {
-    const HASH_RANGE: u64 = 1 << 32;
-    ((xxh3_64(&id.0) >> 32) as f64) < probability * HASH_RANGE as f64
 }
 
 impl SamplingDecision {

@@ -4,26 +4,29 @@ use std::borrow::Cow;
 
 use tricord_model::codec::CodecError;
 use tricord_model::{
-    BatchView, ReceiptReader, ReceiptWriter, SpanRecord, SpanView, SpansView, add_note, encode_spans,
-    read_span_contexts, span_note,
+    BatchView, ReceiptReader, ReceiptWriter, SpanRecord, SpanView, SpansView, add_note, decode_spans,
+    encode_spans, read_span_contexts, span_note,
 };
 use xxhash_rust::xxh3::Xxh3;
 
+use super::rollup::ExistingSpans;
 use super::table::SpanTable;
-use super::{EntryMetadata, SpanContext};
+use super::{COLD_WRITE_MARKER, EntryMetadata, SpanContext};
 use crate::ingest::{ApplyTarget, SectionChunks, ValidationContext, ValidationRules, add_rejection_reason};
 use crate::{Error, WriteCounts};
 
 /// Takes the spans from a batch, adds them to `counts`, and returns the entry section, which may be empty.
+/// Spans that are to be counted for span metrics are omitted if they are among `stored_spans`.
 pub(crate) fn validate<'a>(
     batch: &mut BatchView<'a>,
     context: &mut ValidationContext<'_>,
+    stored_spans: &ExistingSpans,
     rules: ValidationRules,
     counts: &mut WriteCounts,
 ) -> Result<SectionChunks<'a>, Error> {
     let invalid = |error: CodecError| Error::Invalid(format!("cannot decode spans: {error}"));
-    let receipts = accepted_receipts(std::mem::take(&mut batch.receipts), rules)?;
-    let spans: Cow<'a, [u8]> = match accept_without_copying(batch, rules).map_err(invalid)? {
+    let mut receipts = accepted_receipts(std::mem::take(&mut batch.receipts), rules)?;
+    let mut spans: Cow<'a, [u8]> = match accept_without_copying(batch, rules).map_err(invalid)? {
         Some((section, span_count)) => {
             counts.spans += span_count;
             section.into()
@@ -60,8 +63,23 @@ pub(crate) fn validate<'a>(
         counts.spans = 0;
         return Ok(SectionChunks::default());
     }
+
+    // A gateway can batch resent spans with new ones. The hash stays that of the whole request, for its retries.
+    if !stored_spans.is_empty() {
+        let mut new_spans = decode_spans(&spans).map_err(invalid)?;
+        new_spans.retain(|span| !stored_spans.contains(span));
+        counts.duplicates += counts.spans - new_spans.len() as u64;
+        counts.spans = new_spans.len() as u64;
+        if new_spans.is_empty() && receipts.bytes().is_empty() {
+            return Ok(SectionChunks::default());
+        }
+        spans = encode_spans(&new_spans).into();
+    }
     context.accepted_hashes.push(hash);
 
+    if stored_spans.omits_cold {
+        receipts.push(&COLD_WRITE_MARKER);
+    }
     let mut metadata = EntryMetadata::CountSpans(hash).encode();
     metadata.extend_from_slice(receipts.bytes());
     Ok(match spans {
@@ -131,7 +149,7 @@ fn retain_accepted(
         None => true,
         Some(reason) => {
             counts.rejected_spans += 1;
-            add_rejection_reason(counts, &format_args!("span of trace {}", span.trace_id), &reason);
+            add_rejection_reason(counts, &format_args!("span of trace {}", span.trace_id), reason);
             false
         }
     });

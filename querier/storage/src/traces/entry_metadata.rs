@@ -1,8 +1,26 @@
 //! Metadata in the span section of a WAL entry, mainly for span metrics. See
 //! [`SpanMetricsBacklog`](super::SpanMetricsBacklog).
 
+use std::borrow::Cow;
+
 use tricord_model::codec::{CodecError, Reader, Writer};
-use tricord_model::{Epoch, Seq, span_note};
+use tricord_model::{Epoch, Seq, SpanLinkReceipt, TraceId, span_note};
+
+/// Marks an entry whose spans may have copies in cold storage, and may therefore be counted twice. The marker is a
+/// receipt, because older versions ignore a receipt that matches no producer.
+pub const COLD_WRITE_MARKER: SpanLinkReceipt<'static> = SpanLinkReceipt {
+    producer_trace_id: TraceId([0; 16]),
+    producer_span_id: [0; 8],
+    trace_id: TraceId([0; 16]),
+    span_id: [0; 8],
+    start_ns: 0,
+    end_ns: 0,
+    weight: 0,
+    failed: false,
+    service: Cow::Borrowed(""),
+    namespace: Cow::Borrowed(""),
+    environment: Cow::Borrowed(""),
+};
 
 /// Metadata that a WAL entry carries in its span section.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,8 +33,10 @@ pub(crate) enum EntryMetadata {
     /// A restore sets the epoch of every entry to 0, and keeps the original epoch in `epoch`. The epoch is
     /// part of a period's identity, so a period that was delivered before the backup is not counted again.
     ///
-    /// `has_edge_scopes` requires `epoch`, which precedes it in the encoding. Older versions set neither.
-    PeriodEnd { delivered: Seq, epoch: Option<Epoch>, has_edge_scopes: bool },
+    /// Producer spans may wait for `late_periods` additional periods, whose entries the WAL therefore retains.
+    ///
+    /// The last two fields require `epoch`, which precedes them in the encoding. Older versions omit them.
+    PeriodEnd { delivered: Seq, epoch: Option<Epoch>, has_edge_scopes: bool, late_periods: u8 },
     /// Hashes of the batches that are included in the entry's totals, for retry detection.
     BatchHashes(Vec<u64>),
     /// The cluster itself generated the entry's data, so a restore may replace it.
@@ -42,13 +62,16 @@ impl EntryMetadata {
                 out.u8(TAG_COUNT_SPANS);
                 out.raw(&hash.to_le_bytes());
             }
-            Self::PeriodEnd { delivered, epoch, has_edge_scopes } => {
+            Self::PeriodEnd { delivered, epoch, has_edge_scopes, late_periods } => {
                 out.u8(TAG_PERIOD_END);
                 out.u64(delivered.0);
                 if let Some(epoch) = epoch {
                     out.u64(epoch.0);
-                    if *has_edge_scopes {
-                        out.u8(FLAG_EDGE_SCOPES);
+                    if *has_edge_scopes || *late_periods > 0 {
+                        out.u8(if *has_edge_scopes { FLAG_EDGE_SCOPES } else { 0 });
+                    }
+                    if *late_periods > 0 {
+                        out.u8(*late_periods);
                     }
                 }
             }
@@ -75,6 +98,7 @@ impl EntryMetadata {
                     delivered,
                     epoch: if input.is_empty() { None } else { Some(Epoch(input.u64()?)) },
                     has_edge_scopes: !input.is_empty() && input.u8()? & FLAG_EDGE_SCOPES != 0,
+                    late_periods: if input.is_empty() { 0 } else { input.u8()? },
                 }
             }
             TAG_INTERNAL => Self::Internal,
@@ -110,12 +134,14 @@ mod tests {
 
     #[test]
     fn period_ends_of_all_versions_round_trip() {
-        for (bytes, epoch, has_edge_scopes) in [
-            (&[2_u8, 7][..], None, false),
-            (&[2, 7, 3][..], Some(Epoch(3)), false),
-            (&[2, 7, 3, 1][..], Some(Epoch(3)), true),
+        for (bytes, epoch, has_edge_scopes, late_periods) in [
+            (&[2_u8, 7][..], None, false, 0),
+            (&[2, 7, 3][..], Some(Epoch(3)), false, 0),
+            (&[2, 7, 3, 1][..], Some(Epoch(3)), true, 0),
+            (&[2, 7, 3, 0, 5][..], Some(Epoch(3)), false, 5),
         ] {
-            let metadata = EntryMetadata::PeriodEnd { delivered: Seq(7), epoch, has_edge_scopes };
+            let metadata =
+                EntryMetadata::PeriodEnd { delivered: Seq(7), epoch, has_edge_scopes, late_periods };
             assert_eq!(metadata.encode(), bytes);
             assert_eq!(EntryMetadata::decode(bytes).unwrap(), metadata);
         }

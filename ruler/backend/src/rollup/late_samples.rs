@@ -5,18 +5,23 @@
 //! was counted.
 
 use std::ops::Range;
+use std::time::Duration;
 
+use tokio::time::timeout;
 use tricord_model::{Sample, SampleValue};
 use tricord_promql::value::EvalGrid;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::promql::execute;
 use tricord_proxy_engine::scheduled_jobs::PeriodResult;
+use tricord_proxy_engine::series_reader::probe_metric_changes;
 use tricord_rules::{
-    IncrementBalance, Increments, InputLedger, RollupAggregator, RollupResult, samples_at_step,
+    EDIT_NOTICE, IncrementBalance, Increments, InputLedger, OLD_SAMPLES_NOTICE, RollupAggregator,
+    RollupResult, samples_at_step,
 };
-use tricord_runtime::blocking;
+use tricord_runtime::{blocking, now_ms};
 
 use super::{INCREMENTS_STREAM, RollupJob, decode_increments, encode_increments};
+use crate::query::list_sample_deletes;
 
 const LEDGER_STREAM: &str = "ledger";
 const REMAINDER_STREAM: &str = "remainder";
@@ -25,9 +30,11 @@ const COUNTED_TIME_MS: i64 = 1;
 const REVISED_TIME_MS: i64 = 2;
 /// Maximum number of earlier periods whose samples one query counts.
 const MAX_PERIODS_PER_COUNT: i64 = 60;
+/// Limits the delay that an unavailable shard with the deletion log causes in each period.
+const DELETION_LOG_TIMEOUT: Duration = Duration::from_secs(2);
 const LATE_SAMPLES_WARNING: &str = "some samples arrived too late to be counted; raise the rule's delay";
 const DELETION_WARNING: &str =
-    "the correction for late samples may be inexact, because recent input was deleted";
+    "the correction for late samples may be inexact, because recent input was deleted or has expired";
 
 /// The ledgers before and after a period.
 struct LedgerChange {
@@ -46,15 +53,20 @@ impl RollupJob<'_> {
         period: Range<i64>,
     ) -> Result<RollupResult, Error> {
         let LedgerChange { previous, current, remainder, mut warnings } = self.commit_ledger(&period).await?;
-        let has_corrections = self.rollup.kind.is_cumulative()
-            && current.fingerprint == previous.fingerprint
-            && current.revisions.first() == Some(&1);
-        if !has_corrections {
+        let has_late_samples = current.revisions.first() == Some(&1);
+        let can_correct = self.rollup.kind.is_cumulative() && current.fingerprint == previous.fingerprint;
+        if !(has_late_samples && can_correct) {
+            if has_late_samples {
+                warnings.push(LATE_SAMPLES_WARNING.to_owned());
+            }
             let mut result = self.aggregate(period).await?;
             result.warnings.append(&mut warnings);
+            result.warnings.sort();
+            result.warnings.dedup();
             return Ok(result);
         }
 
+        let horizon_ms = self.store.engine.settings().horizon_ms(self.store.tenant, now_ms());
         let mut balance = remainder.unwrap_or_default();
         for age in (1..current.revisions.len()).rev() {
             let revision = current.revisions[age];
@@ -67,6 +79,9 @@ impl RollupJob<'_> {
                 warnings.push(LATE_SAMPLES_WARNING.to_owned());
                 continue;
             };
+            if earlier.start.saturating_sub(self.rollup.lookback_ms) < horizon_ms {
+                warnings.push(DELETION_WARNING.to_owned());
+            }
             let revised = self.commit_revision(earlier, revision, &mut warnings).await?;
             let added = blocking(move || -> Result<IncrementBalance, Error> {
                 balance.add_period(decode_period(&revised)?, &decode_period(&counted)?);
@@ -110,14 +125,10 @@ impl RollupJob<'_> {
     /// period notices every sample that the aggregation misses.
     async fn commit_ledger(&self, period: &Range<i64>) -> Result<LedgerChange, Error> {
         let aggregator = RollupAggregator::new(self.rule, self.rollup, period.clone());
-        let empty = InputLedger { fingerprint: aggregator.fingerprint(), ..InputLedger::default() };
-        let stored = self.store.load(LEDGER_STREAM, period_at_age(period, 1).start).await?;
-        let previous = stored
-            .as_ref()
-            .map(decode_ledger)
-            .transpose()?
-            .filter(|ledger| ledger.fingerprint == empty.fingerprint)
-            .unwrap_or_else(|| empty.clone());
+        let max_age = InputLedger::max_age(period.end - period.start).max(1);
+        let oldest = period_at_age(period, max_age);
+        let mut warnings = Vec::new();
+        let previous = self.load_previous_ledger(&aggregator, period, max_age, &mut warnings).await?;
 
         let mut remainder = None;
         if previous.revisions.first() == Some(&1)
@@ -126,18 +137,18 @@ impl RollupJob<'_> {
             remainder = Some(blocking(move || decode_remainder(&stored.payload)).await?);
         }
 
-        let max_age = match self.rollup.kind.is_cumulative() {
-            true => InputLedger::max_age(period.end - period.start).max(1),
-            false => 1,
-        };
+        // A gauge has no corrections that a delete could distort.
+        let has_delete =
+            self.rollup.kind.is_cumulative() && self.has_delete(&aggregator, period, oldest.start).await;
         // A period without late samples drops the remainder, so it must not miss the samples that caused it.
-        let min_age = if remainder.is_some() { max_age } else { 0 };
+        let is_audit = has_delete || remainder.is_some() || InputLedger::is_audit_due(period);
+        let min_age = if is_audit { max_age } else { 0 };
 
         let queries = aggregator.count_queries();
-        let mut warnings = Vec::new();
-        let next = match self.count_samples(&queries, period, &previous, min_age, max_age).await {
+        let mut next = match self.count_samples(&queries, period, &previous, min_age, max_age).await {
             Ok(counts) => {
-                if previous.oldest_late_age(&counts) >= max_age {
+                let late_age = previous.oldest_late_age(&counts);
+                if late_age >= max_age || late_age > previous.revisions.len() {
                     warnings.push(LATE_SAMPLES_WARNING.to_owned());
                 }
                 previous.advance(&counts, max_age)
@@ -146,9 +157,26 @@ impl RollupJob<'_> {
             // The period itself may still fit the query limits.
             Err(error) => {
                 warnings.push(format!("cannot check for late samples: {error}"));
-                empty
+                InputLedger { fingerprint: previous.fingerprint, ..InputLedger::default() }
             }
         };
+
+        if has_delete {
+            warnings.push(DELETION_WARNING.to_owned());
+            next.deletion_age = Some(0);
+        }
+
+        // After a failed probe, the next one starts from the same positions.
+        next.positions.clone_from(&previous.positions);
+        let context = self.store.context();
+        if let Some(changes) =
+            probe_metric_changes(self.store.engine, &context, previous.positions.clone()).await
+        {
+            if !previous.positions.is_empty() && changes.unchanged_before_ms < oldest.start {
+                warnings.push(OLD_SAMPLES_NOTICE.to_owned());
+            }
+            next.positions = changes.positions;
+        }
 
         let result = PeriodResult {
             start_ms: period.start,
@@ -159,8 +187,60 @@ impl RollupJob<'_> {
         Ok(LedgerChange { previous, current, remainder, warnings })
     }
 
+    /// Returns whether a client deleted input of the periods from `oldest_ms` on while `period` lasted. The counts do not
+    /// show a delete of samples that precede the ledger, or that late samples replace. The rule must keep running
+    /// without the deletion log, and then relies on the counts.
+    async fn has_delete(&self, aggregator: &RollupAggregator, period: &Range<i64>, oldest_ms: i64) -> bool {
+        let tenants = std::slice::from_ref(self.store.tenant);
+        let read = list_sample_deletes(self.store.engine, tenants, period.start);
+        let Ok(Ok(deletes)) = timeout(DELETION_LOG_TIMEOUT, read).await else {
+            tracing::warn!("cannot read the deletion log for a roll-up");
+            return false;
+        };
+
+        let start_ms = oldest_ms.saturating_sub(self.rollup.lookback_ms);
+        deletes
+            .iter()
+            .any(|(time_ms, spec)| *time_ms < period.end && aggregator.may_lose_input(spec, start_ms))
+    }
+
+    /// Returns the ledger of the period before `period`. After an edit of the rule, the earlier periods cannot run
+    /// again, so they get new counts and no revisions. Their late samples then cause a warning.
+    async fn load_previous_ledger(
+        &self,
+        aggregator: &RollupAggregator,
+        period: &Range<i64>,
+        max_age: usize,
+        warnings: &mut Vec<String>,
+    ) -> Result<InputLedger, Error> {
+        let mut ledger = InputLedger { fingerprint: aggregator.fingerprint(), ..InputLedger::default() };
+        let Some(stored) = self.store.load_previous(LEDGER_STREAM, period.start).await? else {
+            return Ok(ledger);
+        };
+        let stored = decode_ledger(&stored)?;
+        if stored.fingerprint == ledger.fingerprint {
+            return Ok(stored);
+        }
+
+        // The length of the list limits how far back the samples are counted.
+        ledger.sample_counts = vec![0; max_age];
+        let queries = aggregator.count_queries();
+        let counts = match self.count_samples(&queries, period, &ledger, max_age, max_age).await {
+            Ok(counts) => counts[1..].to_vec(),
+            Err(error) if error.retryable() => return Err(error),
+            Err(_) => Vec::new(),
+        };
+
+        // Another selector or interval changes the counts just as late samples do.
+        if counts.is_empty() || counts.iter().zip(&stored.sample_counts).any(|(new, old)| new != old) {
+            warnings.push(EDIT_NOTICE.to_owned());
+        }
+        Ok(InputLedger { sample_counts: counts, positions: stored.positions, ..ledger })
+    }
+
     /// Returns the number of input samples of `period` and of earlier periods, newest first. It goes back by the
-    /// rule's lookback at a time, until it has reached `min_age` and finds no more late samples.
+    /// rule's lookback at a time, until it has reached `min_age` and finds no more late samples. A batch of periods that
+    /// exceeds a query limit is halved.
     async fn count_samples(
         &self,
         queries: &[String],
@@ -170,11 +250,13 @@ impl RollupJob<'_> {
         max_age: usize,
     ) -> Result<Vec<u64>, Error> {
         let step_ms = period.end - period.start;
-        let batch_size = (self.rollup.lookback_ms / step_ms).clamp(1, MAX_PERIODS_PER_COUNT) as usize;
+        let mut batch_size = (self.rollup.lookback_ms / step_ms).clamp(1, MAX_PERIODS_PER_COUNT) as usize;
         let max_age = max_age.min(previous.sample_counts.len());
+        // Late samples within the lookback change the period's own increase, so smaller batches must still cover them.
+        let min_age = if self.rollup.kind.is_cumulative() { min_age.max(batch_size) } else { min_age };
 
         let mut counts: Vec<u64> = Vec::new();
-        loop {
+        'batches: loop {
             let newest_age = counts.len();
             let oldest_age = max_age.min(newest_age + batch_size);
             let grid = EvalGrid {
@@ -185,7 +267,20 @@ impl RollupJob<'_> {
             counts.resize(oldest_age + 1, 0);
 
             for query in queries {
-                let result = execute(self.store.engine, &self.request(query, grid)?).await?;
+                let result = match execute(self.store.engine, &self.request(query, grid)?).await {
+                    Err(Error::Execution(_) | Error::Timeout(_)) if oldest_age - newest_age > 1 => {
+                        batch_size = (oldest_age - newest_age) / 2;
+                        counts.truncate(newest_age);
+                        continue 'batches;
+                    }
+                    result => result?,
+                };
+                // Downsampling shifts counts between periods, and its series accept no late samples.
+                if newest_age > 0 && result.annotations.is_downsampled() {
+                    counts.truncate(newest_age);
+                    return Ok(counts);
+                }
+
                 for (step, count) in counts[newest_age..].iter_mut().rev().enumerate() {
                     let elements =
                         samples_at_step(&result.value, step).map_err(|error| Error::Internal(error.0))?;

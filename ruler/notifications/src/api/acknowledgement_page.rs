@@ -21,7 +21,7 @@ use super::response::screen_url;
 use crate::acknowledgement_link::{AcknowledgementLink, LinkRejection};
 use crate::error::Error;
 use crate::operations::pages;
-use crate::state::{Acknowledgement, TenantState};
+use crate::state::{EscalationStage, Page, TenantState};
 use crate::tenant::TenantHandle;
 
 const STYLE: &str = include_str!("acknowledgement_page/style.css");
@@ -37,8 +37,11 @@ static CONTENT_SECURITY_POLICY: LazyLock<String> = LazyLock::new(|| {
 /// What a valid link found or did.
 enum LinkOutcome {
     Open,
-    Acknowledged(Acknowledgement),
-    AlreadyAcknowledged(Acknowledgement),
+    /// With a description of the acknowledgement.
+    Acknowledged(String),
+    AlreadyAcknowledged(String),
+    /// The page is active, but only with alerts that the link's notification did not list.
+    Outdated,
     Resolved,
     Failed(Error),
 }
@@ -48,7 +51,7 @@ pub(super) async fn show(context: RequestContext, OriginalUri(uri): OriginalUri)
         Ok(verified) => verified,
         Err(rejection) => return render_rejection(rejection, &uri),
     };
-    let found = handle.read().await.map(|snapshot| find_page(&snapshot.state, &link.page, snapshot.now_ms));
+    let found = handle.read().await.map(|snapshot| find_page(&snapshot.state, &link, snapshot.now_ms));
     render_outcome(&link, found, &uri)
 }
 
@@ -61,12 +64,12 @@ pub(super) async fn acknowledge(context: RequestContext, OriginalUri(uri): Origi
     audit_detail("page", &link.page);
     audit_detail("person", &link.person);
 
-    let (id, person) = (link.page.clone(), link.person.clone());
+    let used = link.clone();
     let result =
-        handle.update(move |transaction| match find_page(&transaction.state, &id, transaction.now_ms) {
+        handle.update(move |transaction| match find_page(&transaction.state, &used, transaction.now_ms) {
             (title, LinkOutcome::Open) => {
-                let page = pages::acknowledge(transaction, &id, &person, None)?;
-                Ok((title, page.acknowledgement.map_or(LinkOutcome::Open, LinkOutcome::Acknowledged)))
+                let page = pages::acknowledge(transaction, &used.page, &used.person, used.revision, None)?;
+                Ok((title, describe(&page, &used).map_or(LinkOutcome::Outdated, LinkOutcome::Acknowledged)))
             }
             unchanged => Ok(unchanged),
         });
@@ -86,17 +89,20 @@ fn verify(context: &RequestContext) -> Result<(AcknowledgementLink, Arc<TenantHa
     Ok((link, handle))
 }
 
-/// Returns the title and the state of a page. Only resolved pages are ever deleted.
-fn find_page(state: &TenantState, id: &str, now_ms: i64) -> (String, LinkOutcome) {
-    let Some(page) = state.page(id) else { return (String::new(), LinkOutcome::Resolved) };
-    let outcome = match (&page.resolution, &page.acknowledgement) {
-        (Some(_), _) => LinkOutcome::Resolved,
-        (None, Some(existing)) if existing.until_ms > now_ms => {
-            LinkOutcome::AlreadyAcknowledged(existing.clone())
-        }
-        (None, _) => LinkOutcome::Open,
-    };
-    (page.summary.title.clone(), outcome)
+/// Returns the title of a link's page, and the state of the link's alerts. Only resolved pages are ever deleted.
+fn find_page(state: &TenantState, link: &AcknowledgementLink, now_ms: i64) -> (String, LinkOutcome) {
+    let Some(page) = state.page(&link.page) else { return (String::new(), LinkOutcome::Resolved) };
+    let title = page.summary.title.clone();
+    if page.resolution.is_some() {
+        return (title, LinkOutcome::Resolved);
+    }
+
+    let page = page.to_tracked();
+    let revision = page.progress.seen_revision(&link.person, link.revision);
+    if page.progress.escalations_up_to(revision).any(|escalation| !escalation.is_acknowledged_at(now_ms)) {
+        return (title, LinkOutcome::Open);
+    }
+    (title, describe(&page, link).map_or(LinkOutcome::Outdated, LinkOutcome::AlreadyAcknowledged))
 }
 
 fn render_rejection(rejection: LinkRejection, uri: &Uri) -> Response {
@@ -122,10 +128,13 @@ fn render_outcome(
         LinkOutcome::Open => {
             ("Acknowledge page", format!("Acknowledge this page as {} to stop its escalation.", link.person))
         }
-        LinkOutcome::Acknowledged(acknowledgement) => ("Page acknowledged", describe(acknowledgement)),
-        LinkOutcome::AlreadyAcknowledged(acknowledgement) => {
-            ("Page already acknowledged", describe(acknowledgement))
-        }
+        LinkOutcome::Acknowledged(description) => ("Page acknowledged", description.clone()),
+        LinkOutcome::AlreadyAcknowledged(description) => ("Page already acknowledged", description.clone()),
+        LinkOutcome::Outdated => (
+            "Not acknowledged",
+            "This page now has other alerts. Use the link in a newer notification, or acknowledge the page in Tricord."
+                .to_owned(),
+        ),
         LinkOutcome::Resolved => {
             ("Page resolved", "This page is resolved and needs no acknowledgement.".to_owned())
         }
@@ -150,14 +159,22 @@ fn render_outcome(
     PageView { status, heading, title: &title, message: &message, has_button, url: &url }.render()
 }
 
-fn describe(acknowledgement: &Acknowledgement) -> String {
-    let until = Timestamp::from_millisecond(acknowledgement.until_ms).unwrap_or(Timestamp::MAX);
-    let by =
-        if acknowledgement.by.is_empty() { String::new() } else { format!(" by {}", acknowledgement.by) };
-    format!(
-        "Acknowledged{by}. Escalation resumes at {} unless the page is resolved.",
+/// Describes the acknowledgement of a link's alerts that expires first.
+fn describe(page: &Page, link: &AcknowledgementLink) -> Option<String> {
+    let revision = page.progress.seen_revision(&link.person, link.revision);
+    let escalation = page.progress.escalations_up_to(revision).min_by_key(|escalation| escalation.due_ms)?;
+    let EscalationStage::Acknowledged(name) = &escalation.stage else { return None };
+
+    let until = Timestamp::from_millisecond(escalation.due_ms).unwrap_or(Timestamp::MAX);
+    let by = if name.is_empty() { String::new() } else { format!(" by {name}") };
+    let others = match page.acknowledgement {
+        Some(_) => "",
+        None => " The page also has alerts that this notification did not list, which keep escalating.",
+    };
+    Some(format!(
+        "Acknowledged{by}. Escalation resumes at {} unless the page is resolved.{others}",
         until.strftime("%Y-%m-%d %H:%M UTC")
-    )
+    ))
 }
 
 /// The content of a response, as plain text.

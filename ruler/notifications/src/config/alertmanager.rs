@@ -34,6 +34,7 @@ const UNSUPPORTED_SETTINGS: [(&str, &str); 4] = [
 ];
 
 /// A validated Alertmanager file. Every receiver and time interval that a route names is defined.
+#[derive(Clone)]
 pub struct AlertmanagerConfig {
     /// The route tree.
     pub routes: RouteTree,

@@ -10,6 +10,7 @@ use crate::digest::hex_digest;
 const FINGERPRINT_BYTES: usize = 2;
 
 /// A digest of the settings of each integration, by the names of its receiver and of itself.
+#[derive(Clone)]
 pub(crate) struct IntegrationFingerprints(HashMap<String, BTreeMap<String, String>>);
 
 impl IntegrationFingerprints {
@@ -18,6 +19,11 @@ impl IntegrationFingerprints {
         let file: Value = tricord_yaml::from_str(text).unwrap_or_default();
         let receivers = file["receivers"].as_sequence().into_iter().flatten();
         Self(receivers.filter_map(read_receiver).collect())
+    }
+
+    /// Adds the fingerprints that `other` has for `receiver`, under the name `new_name`.
+    pub(super) fn copy_receiver(&mut self, other: &Self, receiver: &str, new_name: &str) {
+        self.0.insert(new_name.to_owned(), other.0.get(receiver).cloned().unwrap_or_default());
     }
 
     pub(crate) fn get(&self, receiver: &str, name: &str) -> Option<&String> {

@@ -18,10 +18,12 @@ use tricord_http_client::Secret;
 use tricord_receivers::{Receiver, WebhookEndpoint};
 
 use super::ConfigSource;
+pub(super) use file::receiver_names;
 
 const DEFAULT_SEVERITIES: [&str; 3] = ["info", "warning", "critical"];
 
 /// A validated on-call file. Every name in it refers to an existing person, schedule, hook or receiver.
+#[derive(Clone)]
 pub struct OnCallConfig {
     /// The key that signs acknowledgement links. Without it, links lead to the UI.
     pub link_secret: Option<Secret>,

@@ -79,6 +79,7 @@ fn page_details(
                 tenant: tenant.clone(),
                 page: page.id.clone(),
                 person,
+                revision: page.revision,
                 expires_ms: paged_ms + LINK_TTL_MS,
             };
             format!("{base}{ACKNOWLEDGEMENT_PATH}?token={}", link.sign(secret))
@@ -91,6 +92,7 @@ fn page_details(
         person: page.person.clone(),
         url,
         acknowledge_url,
+        incident_key: None,
     }
 }
 

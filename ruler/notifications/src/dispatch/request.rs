@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tricord_receivers::{DeliveryError, Integration};
 
-use super::{hook, notification};
+use super::{hook, notification, paging_service};
 use crate::operations::outbox::AttemptResult;
 use crate::state::{Delivery, Destination, TenantState};
 use crate::tenant::TenantHandle;
@@ -43,7 +43,13 @@ impl OutgoingRequest {
                 if looks_up_context && (notification.page.is_some() || integration.kind() != "webhook") {
                     notification::look_up_context(&handle, notification).await;
                 }
-                integration.send(notification).await.map(|()| AttemptResult::Delivered(String::new()))
+                let result = match notification.page.is_some() && integration.merges_incidents() {
+                    true => {
+                        paging_service::send_page(integration, &state, &deliveries[0], notification).await
+                    }
+                    false => integration.send(notification).await,
+                };
+                result.map(|()| AttemptResult::Delivered(String::new()))
             }
             (_, Some(integration), notifications) => {
                 let count = integration.digest_capacity(notifications);

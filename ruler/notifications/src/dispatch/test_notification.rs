@@ -10,12 +10,21 @@ use tricord_receivers::{Integration, Notification, NotifiedAlert};
 use super::notification::alertmanager_url;
 use crate::error::Error;
 use crate::history::{EventKind, HistoryEvent};
+use crate::operations::outbox::record_health;
+use crate::state::Destination;
 use crate::tenant::TenantHandle;
 
 /// The caller waits for a test, so it ends sooner than the timeout of a webhook or mail server.
-const TEST_TIMEOUT: Duration = Duration::from_secs(60);
+const TEST_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Sends a test to each integration of `receivers`, and records the results in the history.
+#[derive(Clone)]
+struct TestOutcome {
+    result: ReceiverTestResult,
+    /// False if the rate limit prevented the test, which is no evidence of the integration's health.
+    was_attempted: bool,
+}
+
+/// Sends a test to each integration of `receivers`, and records the results in the history and as their health.
 pub(crate) async fn send_test(
     handle: &TenantHandle,
     receivers: &[String],
@@ -39,10 +48,17 @@ pub(crate) async fn send_test(
             "the receiver has no integrations, so there is nothing to test".to_owned(),
         ));
     }
-    let results = join_all(sends).await;
-    let (recorded, actor) = (results.clone(), actor.to_owned());
+    let outcomes = join_all(sends).await;
+    let (recorded, actor) = (outcomes.clone(), actor.to_owned());
     let record = handle.update(move |transaction| {
-        for ReceiverTestResult { receiver, integration, error } in recorded.iter().cloned() {
+        for TestOutcome { result, was_attempted } in recorded.iter().cloned() {
+            let ReceiverTestResult { receiver, integration, error } = result;
+            if was_attempted {
+                let destination =
+                    Destination::Integration { receiver: receiver.clone(), name: integration.clone() };
+                record_health(transaction, destination, error.clone());
+            }
+
             let (actor, message) = (actor.clone(), error.unwrap_or_default());
             transaction.record(HistoryEvent {
                 receiver,
@@ -56,7 +72,7 @@ pub(crate) async fn send_test(
     });
     // The results matter more than their history, and the replicator has logged the failure.
     let _ = record.await;
-    Ok(results)
+    Ok(outcomes.into_iter().map(|outcome| outcome.result).collect())
 }
 
 async fn send_to_integration(
@@ -64,7 +80,7 @@ async fn send_to_integration(
     receiver: &str,
     integration: &Integration,
     actor: &str,
-) -> ReceiverTestResult {
+) -> TestOutcome {
     let labels = LabelSet::from([("alertname".to_owned(), "TricordTest".to_owned())]);
     let sender = if actor.is_empty() { String::new() } else { format!(" from {actor}") };
     let alert = NotifiedAlert {
@@ -87,7 +103,8 @@ async fn send_to_integration(
         external_url: alertmanager_url(handle),
         ..Notification::default()
     };
-    let error = match integration.try_acquire() {
+    let permit = integration.try_acquire();
+    let error = match permit {
         Ok(_) => match tokio::time::timeout(TEST_TIMEOUT, integration.send(&notification)).await {
             Ok(result) => result.err().map(|error| error.message),
             Err(_) => Some(format!("timeout after {TEST_TIMEOUT:?}, which is the limit for a test")),
@@ -96,5 +113,10 @@ async fn send_to_integration(
             Some(format!("the destination's rate limit is reached; retry in {} seconds", wait.as_secs() + 1))
         }
     };
-    ReceiverTestResult { receiver: receiver.to_owned(), integration: integration.name().to_owned(), error }
+    let result = ReceiverTestResult {
+        receiver: receiver.to_owned(),
+        integration: integration.name().to_owned(),
+        error,
+    };
+    TestOutcome { result, was_attempted: permit.is_ok() }
 }

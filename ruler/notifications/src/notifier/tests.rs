@@ -156,3 +156,69 @@ async fn last_holder_notifies_from_memory_and_commits_after_the_outage() {
     wait_until(|| view.borrow().0.alerts.count() == 1).await;
     assert!(!handle(&notifier).may_send());
 }
+
+#[tokio::test]
+async fn each_step_opens_an_incident_in_every_paging_service_and_the_end_closes_all() {
+    // The number of opened incidents, and the keys of the open ones. Like the services, the mock ignores known keys.
+    let incidents = Arc::new(Mutex::new((0, BTreeSet::new())));
+    let shared = Arc::clone(&incidents);
+    let handler = move |uri: axum::http::Uri, Json(body): Json<Value>| async move {
+        let path: Vec<&str> = uri.path().split('/').collect();
+        let in_body = ["dedup_key", "entity_id", "alias"].into_iter().find_map(|name| body[name].as_str());
+        let key = format!("{} {}", path[1], in_body.unwrap_or_else(|| path[4]));
+        let is_closed =
+            in_body.is_none() || body["event_action"] == "resolve" || body["message_type"] == "RECOVERY";
+
+        let mut incidents = shared.lock();
+        if is_closed {
+            incidents.1.remove(&key);
+        } else if incidents.1.insert(key) {
+            incidents.0 += 1;
+        }
+        StatusCode::ACCEPTED
+    };
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let url = format!("http://{}", listener.local_addr().unwrap());
+    tokio::spawn(async move { axum::serve(listener, Router::new().fallback(handler)).await });
+
+    let alertmanager = format!(
+        "
+route: {{receiver: pager, group_wait: 0s}}
+receivers:
+  - name: pager
+  - name: account
+    pagerduty_configs: [{{url: '{url}/pagerduty', routing_key: key}}]
+    opsgenie_configs: [{{api_url: '{url}/opsgenie/', api_key: key}}]
+    victorops_configs: [{{api_url: '{url}/victorops/', api_key: key, routing_key: team}}]
+"
+    );
+    let on_call = "
+people: {first: {receivers: [account]}, second: {receivers: [account]}}
+escalation_chains:
+  default:
+    receivers: [pager]
+    steps: [{people: [first, second], wait: 100ms}, {people: [first], wait: 1h}]
+    fallback_receiver: account
+";
+    let (notifier, _process) =
+        TestProcess::start(&Arc::default(), true, parse_config(&alertmanager, on_call));
+    let labels = [("alertname".to_owned(), "Down".to_owned())].into();
+    let firing = IncomingAlert { labels, starts_at_ms: Some(now_ms() - 1000), ..IncomingAlert::default() };
+    let has_counts = |opened: usize, open: usize| {
+        let incidents = incidents.lock();
+        incidents.0 == opened && incidents.1.len() == open
+    };
+
+    notifier.enqueue_alerts(&Tenant::default(), vec![firing.clone()]);
+    wait_until(|| has_counts(9, 6)).await;
+
+    notifier.enqueue_alerts(&Tenant::default(), vec![IncomingAlert { ends_at_ms: Some(now_ms()), ..firing }]);
+    wait_until(|| has_counts(9, 0)).await;
+
+    // The incidents of the page in the new group replace those of the old one.
+    notifier.enqueue_alerts(&Tenant::default(), vec![alert("Down", None)]);
+    wait_until(|| has_counts(18, 6)).await;
+    let regrouped = alertmanager.replace("0s}", "0s, group_by: [alertname]}");
+    notifier.set_config(&Tenant::default(), parse_config(&regrouped, on_call));
+    wait_until(|| has_counts(27, 6)).await;
+}

@@ -1,10 +1,12 @@
 //! Receives alerts and expires them.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use tricord_alert_routing::{Fingerprint, LabelSet, format_labels};
 
 use super::Transaction;
+use super::shortening::{MAX_ALERT_BYTES, shorten_alert, text_bytes};
 use crate::error::Error;
 use crate::history::{EventKind, HistoryEvent};
 use crate::state::{Alert, alert_names};
@@ -12,9 +14,12 @@ use crate::state::{Alert, alert_names};
 /// Maximum number of alerts per tenant, including resolved ones that have not been flushed.
 pub(crate) const MAX_ALERTS: usize = 20_000;
 const MAX_TOTAL_BYTES: usize = 16 << 20;
-/// Maximum size of the labels of one alert, which groups, pages and history events repeat.
-const MAX_LABEL_BYTES: usize = 16 << 10;
-const MAX_ALERT_BYTES: usize = 128 << 10;
+/// Alerts are shortened to this size while the tenant uses half of [`MAX_TOTAL_BYTES`], so that a few large ones do not
+/// displace the others.
+const MAX_CROWDED_ALERT_BYTES: usize = 4 << 10;
+/// The provided alert that reports the limits above, which may therefore exceed them by [`RESERVED_ALERTS`].
+const REJECTION_ALERT_NAME: &str = "TricordAlertsRejected";
+const RESERVED_ALERTS: usize = 100;
 /// Upper limit on the time that senders get to repeat their alerts after a change of the lease holder.
 pub(super) const MAX_EXPIRY_GRACE_MS: i64 = 5 * 60_000;
 
@@ -29,6 +34,8 @@ pub struct IncomingAlert {
     pub starts_at_ms: Option<i64>,
     /// When the alert was resolved, or when it expires. The default is `resolve_timeout` from now.
     pub ends_at_ms: Option<i64>,
+    /// The time that a firing alert had left when the notifier queued it. The notifier sets it.
+    pub lifetime_ms: Option<i64>,
     /// A link to the alert's expression, or an empty string.
     pub generator_url: String,
 }
@@ -59,33 +66,17 @@ pub(crate) fn put_alerts(transaction: &mut Transaction, alerts: &[IncomingAlert]
     outcome
 }
 
-fn text_bytes(labels: &LabelSet) -> usize {
-    labels.iter().map(|(name, value)| name.len() + value.len() + 6).sum()
+/// Returns the number of alerts by which an alert may exceed the limits.
+pub(crate) fn reserved_alerts(labels: &LabelSet) -> usize {
+    if labels.get("alertname").is_some_and(|name| name == REJECTION_ALERT_NAME) { RESERVED_ALERTS } else { 0 }
 }
 
 fn alert_bytes(alert: &Alert) -> usize {
     text_bytes(&alert.labels) + text_bytes(&alert.annotations) + alert.generator_url.len()
 }
 
-/// Checks the size of an alert.
-pub(super) fn check_size(labels: &LabelSet, annotations: &LabelSet, url: &str) -> Result<(), Error> {
-    let label_bytes = text_bytes(labels);
-    for (subject, bytes, limit) in [
-        ("the labels of an alert have", label_bytes, MAX_LABEL_BYTES),
-        ("an alert has", label_bytes + text_bytes(annotations) + url.len(), MAX_ALERT_BYTES),
-    ] {
-        if bytes > limit {
-            return Err(Error::Invalid(format!(
-                "{subject} {bytes} bytes, which exceeds the limit of {limit}"
-            )));
-        }
-    }
-    Ok(())
-}
-
-/// Validates an alert and fills in its defaults.
+/// Validates and shortens an alert, and fills in its defaults.
 fn to_alert(transaction: &Transaction, incoming: &IncomingAlert) -> Result<Alert, Error> {
-    check_size(&incoming.labels, &incoming.annotations, &incoming.generator_url)?;
     let (now_ms, mut labels) = (transaction.now_ms, incoming.labels.clone());
     labels.retain(|_, value| !value.is_empty());
     if labels.is_empty() || labels.contains_key("") {
@@ -93,9 +84,20 @@ fn to_alert(transaction: &Transaction, incoming: &IncomingAlert) -> Result<Alert
             "an alert needs at least one label, and label names must not be empty".to_owned(),
         ));
     }
+
+    let is_crowded = transaction.state.alerts.bytes() >= MAX_TOTAL_BYTES / 2;
+    let max_bytes = if is_crowded { MAX_CROWDED_ALERT_BYTES } else { MAX_ALERT_BYTES };
+    let (mut annotations, mut generator_url) = (incoming.annotations.clone(), incoming.generator_url.clone());
+    shorten_alert(&mut labels, &mut annotations, &mut generator_url, max_bytes);
+
     let starts_ms = incoming.starts_at_ms.or(incoming.ends_at_ms).unwrap_or(now_ms);
     let default_end_ms = now_ms.saturating_add(transaction.config.alertmanager.resolve_timeout_ms);
-    let ends_ms = incoming.ends_at_ms.unwrap_or(default_end_ms);
+    let sent_end_ms = incoming.ends_at_ms.unwrap_or(default_end_ms);
+
+    // A long wait for the metadata service must not resolve an alert, or leave its rule no time to repeat it.
+    let is_due = |lifetime_ms: &i64| sent_end_ms.saturating_sub(now_ms) <= lifetime_ms / 2;
+    let renewal_ms = incoming.lifetime_ms.filter(is_due);
+    let ends_ms = renewal_ms.map_or(sent_end_ms, |lifetime_ms| now_ms.saturating_add(lifetime_ms));
     if ends_ms < starts_ms {
         return Err(Error::Invalid(format!(
             "alert {}: start time must be before end time",
@@ -105,12 +107,13 @@ fn to_alert(transaction: &Transaction, incoming: &IncomingAlert) -> Result<Alert
     Ok(Alert {
         fingerprint: Fingerprint::from_labels(&labels),
         labels,
-        annotations: incoming.annotations.clone(),
-        generator_url: incoming.generator_url.clone(),
+        annotations,
+        generator_url,
         starts_ms,
         ends_ms,
         has_default_end: incoming.ends_at_ms.is_none(),
         is_firing: ends_ms > now_ms,
+        was_firing: false,
         received_ms: now_ms,
         updated_ms: now_ms,
     })
@@ -119,7 +122,9 @@ fn to_alert(transaction: &Transaction, incoming: &IncomingAlert) -> Result<Alert
 fn put_alert(transaction: &mut Transaction, mut alert: Alert) -> Result<(), Error> {
     let (id, alerts) = (alert.fingerprint.to_string(), &transaction.state.alerts);
     let previous = alerts.get(&id).cloned();
-    let is_full = alerts.bytes() >= MAX_TOTAL_BYTES || previous.is_none() && alerts.count() >= MAX_ALERTS;
+    let reserved = reserved_alerts(&alert.labels);
+    let is_full = alerts.bytes() >= MAX_TOTAL_BYTES + reserved * MAX_CROWDED_ALERT_BYTES
+        || previous.is_none() && alerts.count() >= MAX_ALERTS + reserved;
     match &previous {
         None if is_full => {
             return Err(Error::Limit(format!(
@@ -148,6 +153,7 @@ fn put_alert(transaction: &mut Transaction, mut alert: Alert) -> Result<(), Erro
 /// Extends `alert` by the time range of its previous version if the two overlap, as Alertmanager does.
 fn merge(previous: &Alert, alert: &mut Alert, now_ms: i64) {
     alert.updated_ms = now_ms.max(previous.updated_ms + 1);
+    alert.was_firing = !alert.is_firing && (previous.is_firing || previous.was_firing);
     if previous.is_firing || !alert.is_firing {
         alert.received_ms = previous.received_ms;
     }
@@ -173,6 +179,29 @@ fn record_transition(transaction: &mut Transaction, alert: &Alert) {
     });
 }
 
+/// Gives `lifetime_ms` from `now_ms` to the firing alerts with one of `names` that have less than half of it left.
+/// Returns false if the transaction was full before all were done.
+pub(crate) fn extend_alerts(
+    transaction: &mut Transaction,
+    names: &BTreeSet<String>,
+    now_ms: i64,
+    lifetime_ms: i64,
+) -> bool {
+    let is_due = |alert: &&Arc<Alert>| {
+        alert.is_firing
+            && alert.ends_ms.saturating_sub(now_ms) < lifetime_ms / 2
+            && alert.labels.get("alertname").is_some_and(|name| names.contains(name))
+    };
+    for alert in transaction.state.alerts.clone().values().filter(is_due) {
+        if transaction.is_full() {
+            return false;
+        }
+        let alert = Alert { ends_ms: now_ms.saturating_add(lifetime_ms), ..Alert::clone(alert) };
+        transaction.state.alerts.put(&alert.fingerprint.to_string(), alert);
+    }
+    true
+}
+
 /// Resolves the alerts that were not sent again in time, until the transaction is full.
 ///
 /// Senders may have been unable to reach Tricord before this process became the lease holder at
@@ -187,7 +216,7 @@ pub(super) fn expire_alerts(transaction: &mut Transaction, holder_since_ms: i64)
         if transaction.is_full() {
             return;
         }
-        let alert = Alert { is_firing: false, ..Alert::clone(alert) };
+        let alert = Alert { is_firing: false, was_firing: true, ..Alert::clone(alert) };
         record_transition(transaction, &alert);
         transaction.state.alerts.put(&alert.fingerprint.to_string(), alert);
     }

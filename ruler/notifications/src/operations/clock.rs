@@ -10,7 +10,6 @@ use serde::Serialize;
 
 use super::Transaction;
 use super::alerts::MAX_EXPIRY_GRACE_MS;
-use crate::config::TenantConfig;
 use crate::state::{Alert, GroupRecord, Page, RecordTable, Silence, TenantState};
 
 /// The clocks of proxies may differ by this much.
@@ -19,11 +18,10 @@ const MAX_CLOCK_SKEW_MS: i64 = 10_000;
 /// Moves the past events that have a future timestamp to the current time, until the transaction is full.
 pub(super) fn repair_future_times(transaction: &mut Transaction) {
     let now_ms = transaction.now_ms;
-    let config = Arc::clone(&transaction.config);
 
     // Silences come first, so that they apply to the notifications that the other repairs release.
     repair_table(transaction, |state| &mut state.silences, |silence| repair_silence(silence, now_ms));
-    repair_table(transaction, |state| &mut state.active_pages, |page| repair_page(page, &config, now_ms));
+    repair_table(transaction, |state| &mut state.active_pages, |page| repair_page(page, now_ms));
     repair_table(transaction, |state| &mut state.groups, |group| repair_group(group, now_ms));
     repair_table(transaction, |state| &mut state.alerts, |alert| repair_alert(alert, now_ms));
 
@@ -67,31 +65,29 @@ fn repair_silence(silence: &Silence, now_ms: i64) -> Option<Silence> {
     })
 }
 
-fn repair_page(page: &Page, config: &TenantConfig, now_ms: i64) -> Option<Page> {
-    // A page does not record when its last step ran, but no deadline can be further away than the longest wait.
-    let chain = config.on_call.chains.get(&page.chain);
-    let max_wait_ms = chain.and_then(|chain| chain.steps.iter().map(|step| step.wait_ms).max());
-    let max_deadline_ms = now_ms.saturating_add(max_wait_ms.unwrap_or(i64::MAX));
-
-    let needs_repair = is_in_future(page.updated_ms, now_ms)
-        || page.deadline_ms.is_some_and(|deadline_ms| is_in_future(deadline_ms, max_deadline_ms))
-        || page
-            .acknowledgement
-            .as_ref()
-            .is_some_and(|acknowledgement| is_in_future(acknowledgement.at_ms, now_ms));
-    if !needs_repair {
+fn repair_page(page: &Page, now_ms: i64) -> Option<Page> {
+    let progress = &page.progress;
+    let stage_times_ms = progress.escalations.iter().map(|escalation| escalation.since_ms);
+    let report_times_ms = progress.reports.iter().map(|report| report.updated_ms);
+    let mut times_ms = stage_times_ms.chain(report_times_ms).chain([page.updated_ms, progress.batch_ms]);
+    // A page first gets its progress from the update of the same tick.
+    if progress.is_empty() || !times_ms.any(|time_ms| is_in_future(time_ms, now_ms)) {
         return None;
     }
 
     let mut page = page.clone();
     page.opened_ms = page.opened_ms.min(now_ms);
     page.updated_ms = page.updated_ms.min(now_ms);
-    page.deadline_ms = page.deadline_ms.map(|deadline_ms| deadline_ms.min(max_deadline_ms));
-    if let Some(acknowledgement) = &mut page.acknowledgement {
-        let ahead_ms = (acknowledgement.at_ms - now_ms).max(0);
-        acknowledgement.at_ms -= ahead_ms;
-        acknowledgement.until_ms -= ahead_ms;
+    page.progress.batch_ms = page.progress.batch_ms.min(now_ms);
+    for report in &mut page.progress.reports {
+        report.updated_ms = report.updated_ms.min(now_ms);
     }
+    for escalation in &mut page.progress.escalations {
+        let ahead_ms = (escalation.since_ms - now_ms).max(0);
+        escalation.since_ms -= ahead_ms;
+        escalation.due_ms -= ahead_ms;
+    }
+    page.sum_up_progress();
     Some(page)
 }
 

@@ -1,13 +1,13 @@
 //! Adds notifications to the outbox, and records the results of sending them.
 
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, HashMap, HashSet, VecDeque};
 
 use super::Transaction;
 use crate::digest::hex_digest;
 use crate::history::EventKind;
 use crate::state::{
-    Delivery, DeliveryFailure, Destination, GroupContent, GroupRecord, PageReference, TenantState,
-    alert_names,
+    Delivery, DeliveryFailure, Destination, GroupContent, GroupRecord, IntegrationFailure, PageIncidents,
+    PageReference, TenantState, alert_names,
 };
 
 /// Maximum size of a message after compression. That is enough for the maximum number of typical alerts.
@@ -17,6 +17,8 @@ const MAX_OUTBOX_BYTES: usize = 12 << 20;
 const DELIVERY_BYTES: usize = 400;
 /// A destination with this many deliveries is congested.
 const MAX_QUEUED_DELIVERIES: usize = 2_000;
+/// Maximum number of incidents per page and recipient that failed attempts may have opened.
+const MAX_OPEN_INCIDENTS: usize = 20;
 /// How long a delivery is retried.
 const DELIVERY_TIMEOUT_MS: i64 = 24 * 3_600_000;
 
@@ -90,6 +92,8 @@ pub(crate) enum AttemptResult {
 /// Records the result of an attempt. Does nothing if another process has finished the delivery.
 pub(crate) fn record_attempt(transaction: &mut Transaction, id: &str, result: AttemptResult) {
     let Some(delivery) = transaction.state.deliveries.get(id).cloned() else { return };
+    record_incident(transaction, &delivery, &result);
+
     let is_hook = matches!(delivery.destination, Destination::Hook(_));
     let (kind, message) = match result {
         AttemptResult::Delivered(remark) if is_hook => (EventKind::HookCalled, remark),
@@ -117,10 +121,50 @@ pub(crate) fn record_attempt(transaction: &mut Transaction, id: &str, result: At
                 .put(id, Delivery { failure: Some(failure), ..Delivery::clone(&delivery) });
         }
     };
+
+    let has_failed = kind == EventKind::NotificationFailed && delivery.failure.is_some();
+    if (has_failed || kind == EventKind::NotificationSent)
+        && delivery.integration(&transaction.config).is_some()
+    {
+        record_health(transaction, delivery.destination.clone(), has_failed.then(|| message.clone()));
+    }
+
     transaction.record(delivery.event(kind, message));
     transaction.state.deliveries.remove(id);
     if !transaction.state.deliveries.has_id_prefix(&delivery.message_id) {
         transaction.state.messages.remove(&delivery.message_id);
+    }
+}
+
+/// Records the incident that an attempt may have opened in a paging service, so that a later delivery closes it.
+fn record_incident(transaction: &mut Transaction, delivery: &Delivery, result: &AttemptResult) {
+    let integration = delivery.integration(&transaction.config);
+    let closes_incidents = integration.is_some_and(|one| one.merges_incidents() && one.send_resolved());
+    let Some(page) = delivery.page.as_ref().filter(|_| closes_incidents) else { return };
+
+    let mut record = match transaction.state.page_incidents.get(&page.id) {
+        Some(record) => PageIncidents::clone(record),
+        None => PageIncidents { first_step: page.step, keys: BTreeMap::new() },
+    };
+    let keys = record.keys.entry(delivery.recipient_id()).or_default();
+    match result {
+        // The delivery has closed the previous incidents.
+        AttemptResult::Delivered(_) => keys.clear(),
+        AttemptResult::Failed(_) if keys.len() < MAX_OPEN_INCIDENTS && !keys.contains(&delivery.key) => {}
+        _ => return,
+    }
+    keys.push(delivery.key.clone());
+    transaction.state.page_incidents.put(&page.id, record);
+}
+
+/// Stores the `error` of an integration, or clears it after a success.
+pub(crate) fn record_health(transaction: &mut Transaction, destination: Destination, error: Option<String>) {
+    let (id, failures) = (destination.id(), &mut transaction.state.failures);
+    match error.zip(destination.fingerprint(&transaction.config)) {
+        Some((message, fingerprint)) => {
+            failures.put(&id, IntegrationFailure { destination, fingerprint, message })
+        }
+        None => failures.remove(&id),
     }
 }
 

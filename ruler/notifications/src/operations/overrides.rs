@@ -3,6 +3,7 @@
 use tricord_alert_routing::ScheduleOverride;
 use tricord_model::format_timestamp;
 
+use super::override_renames::OverrideResolver;
 use super::{Transaction, check_author};
 use crate::error::Error;
 use crate::history::{EventKind, HistoryEvent};
@@ -50,6 +51,8 @@ pub(crate) fn add_override(
         overrides.values().map(|other| other.created_ms + 1).fold(transaction.now_ms, i64::max);
     transaction.record(event(EventKind::OverrideCreated, &entry, &entry.created_by));
     transaction.state.overrides.put(&entry.id, entry.clone());
+    // The lease holder may have another configuration, so the signatures must come from this one.
+    OverrideResolver::new(&transaction.config).update(&mut transaction.state, &entry);
     Ok(entry)
 }
 

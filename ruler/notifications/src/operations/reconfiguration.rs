@@ -4,11 +4,12 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use super::Transaction;
+use super::escalation::{Roster, store};
 use super::flush::receiver_destinations;
 use super::outbox::{AttemptResult, record_attempt};
 use crate::digest::hex_digest;
 use crate::grouping::AlertGroup;
-use crate::state::{Delivery, Destination, Page, PageSource};
+use crate::state::{Delivery, Destination, EscalationStage, PageSource};
 
 /// Redirects each delivery whose integration can no longer be identified to all integrations of its receiver.
 /// That can duplicate a notification, but does not lose it.
@@ -25,7 +26,7 @@ pub(super) fn redirect_deliveries(transaction: &mut Transaction) {
         let is_firing = content.is_some_and(|content| content.alerts.iter().any(|alert| alert.is_firing()));
         let mut is_redirected = false;
         for (destination, includes_resolved) in destinations {
-            if is_firing || includes_resolved {
+            if is_firing || includes_resolved && !delivery.is_withdrawn() {
                 // All deliveries of the message to this receiver yield the same new ones.
                 let key = hex_digest(&(&delivery.message_id, &destination, delivery.person()), 16);
                 let redirected = Delivery {
@@ -50,17 +51,22 @@ pub(super) fn redirect_deliveries(transaction: &mut Transaction) {
     }
 }
 
-/// Moves the page of a group that no longer exists to a group with the same receiver and labels, and the page
-/// of a removed chain to the receiver's new chain. Its acknowledgement stays in effect.
-pub(super) fn move_pages(transaction: &mut Transaction, groups: &HashMap<&str, &AlertGroup<'_>>) {
+/// Moves the page of a group that no longer exists to a group with the same receiver and labels, and every page to the
+/// current chain of its receiver. Acknowledgements stay in effect.
+pub(super) fn move_pages(
+    transaction: &mut Transaction,
+    groups: &HashMap<&str, &AlertGroup<'_>>,
+    roster: &mut Roster,
+) {
     let (config, mut successors) = (Arc::clone(&transaction.config), None);
     for page in transaction.state.active_pages.clone().values() {
         let has_group = groups.contains_key(page.group_id.as_str());
-        let has_chain = config.on_call.chains.contains_key(&page.chain);
+        let has_chain = page.find_chain(&config.on_call).is_some();
         if page.source != PageSource::Group || has_group && has_chain || transaction.is_full() {
             continue;
         }
-        let (mut moved, pages) = (Page::clone(page), &mut transaction.state.active_pages);
+
+        let mut moved = page.to_tracked();
         let successors = successors.get_or_insert_with(|| {
             let identities = groups.values().map(|group| &group.identity);
             identities
@@ -69,16 +75,26 @@ pub(super) fn move_pages(transaction: &mut Transaction, groups: &HashMap<&str, &
         });
         if let Some(id) = successors.get(&(&page.receiver, &page.summary.group_labels))
             && !has_group
-            && pages.get(id).is_none()
+            && transaction.state.active_pages.get(id).is_none()
         {
             moved.group_id = id.to_string();
         }
+
         if let Some(chain) = config.on_call.chain_for_receiver(&page.receiver).filter(|_| !has_chain) {
             moved.chain = chain.to_owned();
+            // A chain that was only renamed continues. Other responders are paged from their first step.
+            if !roster.steps(transaction, &moved).starts_with(&moved.progress.reached) {
+                for escalation in &mut moved.progress.escalations {
+                    if matches!(escalation.stage, EscalationStage::Running(_) | EscalationStage::Ended) {
+                        escalation.restart(transaction.now_ms);
+                    }
+                }
+            }
         }
-        if moved != **page {
-            pages.remove(&page.group_id);
-            pages.put(&moved.group_id.clone(), moved);
+
+        if moved.group_id != page.group_id || moved.chain != page.chain {
+            transaction.state.active_pages.remove(&page.group_id);
+            store(transaction, moved);
         }
     }
 }

@@ -5,8 +5,13 @@ use std::sync::Arc;
 
 use tricord_receivers::NotifiedAlert;
 
+use super::escalation::Roster;
 use super::outbox::OutboxIndex;
-use super::{Transaction, alerts, cleanup, clock, escalation, flush, pages, reconfiguration};
+use super::override_renames::OverrideReconciler;
+use super::{
+    Transaction, alerts, cleanup, clock, escalation, flush, group_pages, pages, reconfiguration,
+    webhook_pages,
+};
 use crate::config::TenantConfig;
 use crate::grouping::{AlertGroup, AlertGrouper};
 use crate::history::{EventKind, HistoryEvent};
@@ -33,13 +38,22 @@ pub(crate) struct TickOutcome {
 pub(crate) struct Scheduler {
     config: Arc<TenantConfig>,
     grouper: AlertGrouper,
+    overrides: OverrideReconciler,
     /// The groups that were waiting for their first flush at the last tick.
     waiting_groups: HashSet<Arc<str>>,
+    /// The end of `group_wait` of each inactive group at the last tick. An alert that fires anew must not postpone it.
+    wait_ends_ms: HashMap<Arc<str>, i64>,
 }
 
 impl Scheduler {
     pub(crate) fn new(config: Arc<TenantConfig>) -> Self {
-        Self { config, grouper: AlertGrouper::default(), waiting_groups: HashSet::new() }
+        Self {
+            config,
+            grouper: AlertGrouper::default(),
+            overrides: OverrideReconciler::default(),
+            waiting_groups: HashSet::new(),
+            wait_ends_ms: HashMap::new(),
+        }
     }
 
     /// Does the work that is due, most urgent first, until the transaction is full. This process has held the
@@ -50,28 +64,27 @@ impl Scheduler {
         }
 
         clock::repair_future_times(transaction);
+        self.overrides.run(transaction);
         // Without a quorum, senders cannot renew their alerts.
         if !transaction.is_detached {
             alerts::expire_alerts(transaction, holder_since_ms);
         }
         let (grouped, config) = (transaction.state.clone(), Arc::clone(&transaction.config));
-        let groups = self.grouper.group(&grouped, &config.alertmanager.routes);
-        let groups_by_id = groups.iter().map(|group| (group.identity.id.as_ref(), group)).collect();
-        reconfiguration::move_pages(transaction, &groups_by_id);
+        let groups = self.grouper.group(&grouped, &config);
+        let routed = groups.iter().filter(|group| !group.alerts.is_empty());
+        let groups_by_id = routed.map(|group| (group.identity.id.as_ref(), group)).collect();
+        let mut roster = Roster::default();
+        reconfiguration::move_pages(transaction, &groups_by_id, &mut roster);
         reconfiguration::redirect_deliveries(transaction);
         let before = transaction.state.clone();
         let muting = MuteChecker::new(&before, &config, transaction.now_ms);
         let outbox = OutboxIndex::new(&before);
-        update_pages(transaction, &before, &groups_by_id, &muting, holder_since_ms);
-        let next_flush_ms = flush_groups(transaction, &groups, &muting, &outbox);
+        update_pages(transaction, &before, &groups_by_id, &muting, &mut roster, holder_since_ms);
+        flush::track_mutes(transaction, &groups, &muting);
+        let next_flush_ms =
+            flush_groups(transaction, &groups, &muting, &outbox, &mut roster, &mut self.wait_ends_ms);
         if !transaction.is_full() {
-            cleanup::delete_obsolete_records(
-                transaction,
-                &before,
-                &groups_by_id,
-                &self.grouper,
-                holder_since_ms,
-            );
+            cleanup::delete_obsolete_records(transaction, &before, &groups, &self.grouper, holder_since_ms);
         }
         outbox.abandon_deliveries(transaction);
         let escalations =
@@ -114,41 +127,22 @@ fn update_pages(
     before: &TenantState,
     groups: &HashMap<&str, &AlertGroup<'_>>,
     muting: &MuteChecker<'_>,
+    roster: &mut Roster,
     holder_since_ms: i64,
 ) {
     for page in before.active_pages.values() {
         if transaction.is_full() {
             return;
         }
-        let chain = transaction.config.on_call.chains.get(&page.chain);
-        let timeout_ms = chain.map_or(page.webhook_timeout_ms, |chain| chain.webhook_timeout_ms);
-        // Like an alert, a page gets time for an update after an outage or a clock jump.
-        let grace_end_ms = holder_since_ms + timeout_ms.min(alerts::MAX_EXPIRY_GRACE_MS);
-        let expires_ms = page.updated_ms.saturating_add(timeout_ms).max(grace_end_ms);
-
-        let end_reason = match (page.source, groups.get(page.group_id.as_str())) {
-            (PageSource::Group, None) => Some("the group no longer exists, because the routes have changed"),
-            (PageSource::Group, Some(group)) => {
-                pages::update_group_page(transaction, page, group, muting);
-                None
+        match (page.source, groups.get(page.group_id.as_str())) {
+            (PageSource::Group, Some(group)) => group_pages::update(transaction, page, group, muting, roster),
+            (PageSource::Group, None) => {
+                // The alerts may still be firing, so no notification claims that they are resolved.
+                let reason = "the group no longer exists, because the routes have changed";
+                pages::close(transaction, Page::clone(page), None, reason, "");
             }
-            (PageSource::Webhook, _) => (transaction.now_ms >= expires_ms)
-                .then_some("Alertmanager sent no update within webhook_timeout"),
-        };
-        match end_reason {
-            // The alerts may still be firing, so no notification claims that they are resolved.
-            Some(reason) => drop(pages::close(transaction, Page::clone(page), None, reason, "")),
-            None => escalate_if_due(transaction, &page.group_id),
+            (PageSource::Webhook, _) => webhook_pages::update(transaction, page, roster, holder_since_ms),
         }
-    }
-}
-
-/// Runs the due step of a group's page.
-fn escalate_if_due(transaction: &mut Transaction, group_id: &str) {
-    if let Some(page) = transaction.state.active_pages.get(group_id).cloned()
-        && escalation::next_escalation_ms(&page).is_some_and(|due_ms| due_ms <= transaction.now_ms)
-    {
-        escalation::escalate(transaction, Page::clone(&page));
     }
 }
 
@@ -158,27 +152,34 @@ fn flush_groups(
     groups: &[AlertGroup<'_>],
     muting: &MuteChecker<'_>,
     outbox: &OutboxIndex<'_>,
+    roster: &mut Roster,
+    wait_ends_ms: &mut HashMap<Arc<str>, i64>,
 ) -> Option<i64> {
     let now_ms = transaction.now_ms;
-    let scheduled =
-        groups.iter().filter_map(|group| Some((flush::next_flush_ms(&transaction.state, group)?, group)));
+    let previous_ends_ms = std::mem::take(wait_ends_ms);
+    let scheduled = groups.iter().filter_map(|group| {
+        let due_ms = flush::next_flush_ms(transaction, group, muting)?;
+        Some((previous_ends_ms.get(&group.identity.id).map_or(due_ms, |end_ms| due_ms.min(*end_ms)), group))
+    });
     let (mut due, later): (Vec<_>, Vec<_>) = scheduled.partition(|(due_ms, _)| *due_ms <= now_ms);
     due.sort_unstable_by_key(|(due_ms, _)| *due_ms);
     let mut next_times_ms: Vec<i64> = later.iter().map(|(due_ms, _)| *due_ms).collect();
-    // An alert that fires again, or whose silence ends, pages without waiting for `group_interval`.
-    for (_, group) in later {
-        let received_by_ms = now_ms.saturating_sub(group.identity.route.group_wait_ms);
-        if !transaction.is_full()
-            && pages::open_group_page(transaction, group, muting, received_by_ms).is_ok()
-        {
-            escalate_if_due(transaction, &group.identity.id);
+    for (due_ms, group) in later {
+        if transaction.state.groups.get(&group.identity.id).is_none_or(|record| !record.is_active) {
+            wait_ends_ms.insert(Arc::clone(&group.identity.id), due_ms);
+        }
+
+        // An alert that fires again, or whose silence ends, pages without waiting for `group_interval`.
+        if !transaction.is_full() {
+            // The group's next flush records a failure.
+            group_pages::open(transaction, group, muting, roster, false).ok();
         }
     }
     for (_, group) in due {
         if transaction.is_full() {
             break;
         }
-        if let Err(error) = pages::open_group_page(transaction, group, muting, i64::MAX) {
+        if let Err(error) = group_pages::open(transaction, group, muting, roster, true) {
             let (labels, message) = (group.identity.labels.clone(), format!("cannot open a page: {error}"));
             transaction.record(HistoryEvent {
                 labels,
@@ -186,9 +187,12 @@ fn flush_groups(
                 ..HistoryEvent::new(EventKind::NotificationFailed)
             });
         }
-        escalate_if_due(transaction, &group.identity.id);
+        // A large page and the flush of its group may not fit into one commit.
+        if transaction.is_full() {
+            break;
+        }
         next_times_ms.extend(match flush::flush_group(transaction, group, muting, outbox) {
-            true => flush::next_flush_ms(&transaction.state, group),
+            true => flush::next_flush_ms(transaction, group, muting),
             false => Some(now_ms + CONGESTION_RETRY_MS),
         });
     }

@@ -1,7 +1,10 @@
 //! Runs the operations and the scheduler on a simulated clock.
 
+mod endings;
 mod groups;
 mod limits;
+mod model;
+mod override_renames;
 mod paging;
 
 use std::sync::Arc;
@@ -42,7 +45,10 @@ fn labels(text: &str) -> LabelSet {
 
 impl SimulatedHolder {
     fn new(alertmanager: &str, on_call: &str) -> Self {
-        let config = Arc::new(parse_config(alertmanager, on_call));
+        Self::with_config(Arc::new(parse_config(alertmanager, on_call)))
+    }
+
+    fn with_config(config: Arc<crate::TenantConfig>) -> Self {
         Self {
             scheduler: Scheduler::new(Arc::clone(&config)),
             config,
@@ -78,6 +84,7 @@ impl SimulatedHolder {
             let outcome = self.update(|transaction, scheduler| scheduler.tick(transaction, since_ms));
             // The replicator also ticks after every change.
             let has_changed = !before.groups.iter().eq(self.state.groups.iter())
+                || !before.active_pages.is_same_version(&self.state.active_pages)
                 || before.alerts.count() != self.state.alerts.count();
             if !has_changed
                 && !outcome.has_backlog

@@ -1,6 +1,7 @@
 //! The records of the outbox. A notification is one message with its content, and one delivery for each
 //! destination.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
@@ -10,6 +11,7 @@ use tricord_receivers::{Integration, NotifiedAlert};
 
 use super::record::PackedValue;
 use crate::config::TenantConfig;
+use crate::digest::hex_digest;
 use crate::history::{EventKind, HistoryEvent};
 
 /// The alerts of a group at the time of a notification.
@@ -53,6 +55,11 @@ pub(crate) enum Destination {
 }
 
 impl Destination {
+    /// Returns the ID of its [`IntegrationFailure`].
+    pub(crate) fn id(&self) -> String {
+        hex_digest(self, 12)
+    }
+
     pub(crate) fn fingerprint(&self, config: &TenantConfig) -> Option<String> {
         let Self::Integration { receiver, name } = self else { return None };
         config.fingerprints.get(receiver, name).cloned()
@@ -75,6 +82,21 @@ pub(crate) struct PageReference {
     pub(crate) chain: String,
     pub(crate) step: usize,
     pub(crate) person: Option<String>,
+    /// The revision of the page up to which the notification lists the alerts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) revision: Option<i64>,
+    /// Whether the page was closed although its alerts may still fire. The delivery only closes its incidents.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_withdrawn: bool,
+}
+
+/// The incidents that a page has opened in paging services.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct PageIncidents {
+    /// The step whose notification created this record.
+    pub(crate) first_step: usize,
+    /// The keys of the incidents that may be open, by [`Delivery::recipient_id`].
+    pub(crate) keys: BTreeMap<String, Vec<String>>,
 }
 
 /// A failed attempt.
@@ -82,6 +104,15 @@ pub(crate) struct PageReference {
 pub(crate) struct DeliveryFailure {
     pub(crate) message: String,
     pub(crate) is_retryable: bool,
+}
+
+/// A failed test or a dropped notification of an integration that has accepted nothing since.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct IntegrationFailure {
+    pub(crate) destination: Destination,
+    /// A digest of the integration's settings. The failure is cleared when they change.
+    pub(crate) fingerprint: String,
+    pub(crate) message: String,
 }
 
 /// A notification that one destination has not accepted yet.
@@ -118,6 +149,16 @@ impl Delivery {
     /// Returns the person whom an escalation step notifies.
     pub(crate) fn person(&self) -> Option<&str> {
         self.page.as_ref()?.person.as_deref()
+    }
+
+    /// Returns [`PageReference::is_withdrawn`], or false without a page.
+    pub(crate) fn is_withdrawn(&self) -> bool {
+        self.page.as_ref().is_some_and(|page| page.is_withdrawn)
+    }
+
+    /// Identifies the destination together with the person.
+    pub(crate) fn recipient_id(&self) -> String {
+        hex_digest(&(&self.destination, self.person()), 8)
     }
 
     /// Deliveries with the same result are sent in order. People can share a receiver, and a failure for one

@@ -1,13 +1,18 @@
 //! The record of a page: one episode of an alert group that escalates until it is acknowledged or resolved.
+//!
+//! [`PageProgress`] has the state of each alert. The fields `position`, `deadline_ms` and `acknowledgement` sum it up for
+//! the whole page. Release 0.3.0 continues from them, and drops the progress when it writes the record.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
-use tricord_alert_routing::LabelSet;
+use tricord_alert_routing::{Fingerprint, LabelSet};
 use tricord_api::types::on_call::{PageRecipient, PageSource, PageState};
 
 use super::outbox::GroupContent;
+use super::page_progress::{EpisodeId, Escalation, EscalationStage, PageProgress, SourceReport};
 use super::record::PackedValue;
+use crate::config::{EscalationChain, OnCallConfig};
 use crate::history::{EventKind, HistoryEvent};
 
 /// Suspends the escalation of a page.
@@ -16,7 +21,7 @@ pub(crate) struct Acknowledgement {
     pub(crate) by: String,
     pub(crate) at_ms: i64,
     pub(crate) until_ms: i64,
-    /// The page's severity at that time. A higher one reopens the page.
+    /// The page's severity. Release 0.3.0 reopens the page at a higher one.
     pub(crate) severity: String,
 }
 
@@ -56,25 +61,109 @@ pub(crate) struct Page {
     pub(crate) fallback_receiver: String,
     pub(crate) webhook_timeout_ms: i64,
     pub(crate) summary: PageSummary,
-    /// Identifies the alerts of a group that `summary` describes.
+    /// Identifies the alerts of a group that `summary` and `progress` describe.
     pub(crate) alerts_hash: u64,
     pub(crate) opened_ms: i64,
     /// When the last webhook request arrived.
     pub(crate) updated_ms: i64,
     /// The number of steps that have notified someone or called a hook.
     pub(crate) step: usize,
-    /// The index of the next step, counting through all rounds of the chain.
+    /// The next step of the unacknowledged alerts that have come the least far, counting through all rounds.
     pub(crate) position: usize,
-    /// When the next step is due. `None` while the page is acknowledged, and after the chain has ended.
+    /// When the next step is due. `None` while the page is acknowledged.
     pub(crate) deadline_ms: Option<i64>,
     /// Whether all firing alerts are muted, which suspends the escalation.
     pub(crate) is_muted: bool,
     pub(crate) notified: BTreeSet<PageRecipient>,
+    /// The acknowledgement that expires first, if all alerts have one.
     pub(crate) acknowledgement: Option<Acknowledgement>,
     pub(crate) resolution: Option<PageResolution>,
+    #[serde(default, skip_serializing_if = "PageProgress::is_empty")]
+    pub(crate) progress: PageProgress,
 }
 
 impl Page {
+    /// Returns a copy of an active page to change. If its progress is missing, it is derived from the other fields.
+    pub(crate) fn to_tracked(&self) -> Self {
+        if !self.progress.is_empty() {
+            return self.clone();
+        }
+
+        // Alerts that arrived after `since_ms` may be unknown to the responders, so they count as new.
+        let (stage, since_ms, due_ms) = match (&self.acknowledgement, self.deadline_ms) {
+            (Some(Acknowledgement { by, at_ms, until_ms, .. }), _) => {
+                (EscalationStage::Acknowledged(by.clone()), *at_ms, *until_ms)
+            }
+            (None, Some(deadline_ms)) => {
+                (EscalationStage::Running(self.position), self.opened_ms, deadline_ms)
+            }
+            (None, None) => (EscalationStage::Ended, self.opened_ms, i64::MAX),
+        };
+        let episodes = BTreeMap::from([(EpisodeId::UNTRACKED, since_ms)]);
+        let names = self.notified.iter().map(|recipient| recipient.name().to_owned());
+
+        let progress = PageProgress {
+            escalations: vec![Escalation { stage, since_ms, due_ms, episodes }],
+            revision: since_ms,
+            announced_revision: since_ms,
+            batch_ms: self.opened_ms,
+            batch_severity_rank: 0,
+            notified_revisions: names.map(|name| (name, since_ms)).collect(),
+            reached: vec![
+                self.notified.clone();
+                if self.acknowledgement.is_some() { 0 } else { self.position }
+            ],
+            reports: Vec::from_iter((self.source == PageSource::Webhook).then(|| self.summary_as_report())),
+            ..PageProgress::default()
+        };
+        Self { progress, ..self.clone() }
+    }
+
+    fn summary_as_report(&self) -> SourceReport {
+        let content = self.summary.content.unpack();
+        let starts_ms =
+            content.alerts.iter().map(|alert| (Fingerprint::from_labels(&alert.labels), alert.starts_at_ms));
+        SourceReport {
+            sender: String::new(),
+            updated_ms: self.updated_ms,
+            starts_ms: starts_ms.collect(),
+            unlisted_count: content.truncated_alerts,
+            content: self.summary.content.clone(),
+        }
+    }
+
+    /// Updates the fields that sum up the progress.
+    pub(crate) fn sum_up_progress(&mut self) {
+        self.progress.merge_escalations();
+        let escalations = &self.progress.escalations;
+        let next = escalations.iter().min_by_key(|escalation| escalation.due_ms);
+
+        let positions = escalations.iter().filter_map(|escalation| match escalation.stage {
+            EscalationStage::Running(position) => Some(position),
+            EscalationStage::Waiting | EscalationStage::Ended => Some(0),
+            EscalationStage::Acknowledged(_) => None,
+        });
+        let position = positions.min();
+
+        self.position = position.unwrap_or(0);
+        self.deadline_ms = position.and(next).map(|escalation| escalation.due_ms);
+        self.acknowledgement = match next {
+            Some(Escalation { stage: EscalationStage::Acknowledged(by), since_ms, due_ms, .. })
+                if position.is_none() =>
+            {
+                let severity = self.summary.severity.clone();
+                Some(Acknowledgement { by: by.clone(), at_ms: *since_ms, until_ms: *due_ms, severity })
+            }
+            _ => None,
+        };
+    }
+
+    /// Returns the page's chain, unless it was removed or no longer lists the page's receiver.
+    pub(crate) fn find_chain<'a>(&self, config: &'a OnCallConfig) -> Option<&'a EscalationChain> {
+        let chain = config.chains.get(&self.chain)?;
+        (self.source == PageSource::Webhook || chain.receivers.contains(&self.receiver)).then_some(chain)
+    }
+
     pub(crate) fn state(&self) -> PageState {
         match (&self.resolution, &self.acknowledgement) {
             (Some(_), _) => PageState::Resolved,

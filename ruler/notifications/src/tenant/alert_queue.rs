@@ -10,15 +10,32 @@ use tricord_alert_routing::Fingerprint;
 use tricord_runtime::{LogLimiter, Shutdown, now_ms};
 
 use super::TenantHandle;
-use crate::operations::alerts::{IncomingAlert, MAX_ALERTS};
+use crate::operations::alerts::{IncomingAlert, MAX_ALERTS, reserved_alerts};
 
 const RETRY_DELAY: Duration = Duration::from_secs(1);
 const LOG_INTERVAL: Duration = Duration::from_secs(60);
 
-/// The latest version of each alert, with the time at which it was queued.
+/// The latest version of an alert.
+struct QueuedAlert {
+    alert: IncomingAlert,
+    is_firing: bool,
+    /// Whether this version or one that it replaced is firing.
+    has_fired: bool,
+}
+
+impl QueuedAlert {
+    /// Returns the versions to commit. Only an alert that is received as firing is announced.
+    fn versions(&self) -> impl Iterator<Item = IncomingAlert> {
+        let has_replaced_firing = self.has_fired && !self.is_firing;
+        let firing = has_replaced_firing.then(|| IncomingAlert { ends_at_ms: None, ..self.alert.clone() });
+        firing.into_iter().chain([self.alert.clone()])
+    }
+}
+
+/// The alerts that are not committed yet.
 #[derive(Default)]
 pub(crate) struct AlertQueue {
-    alerts: Mutex<BTreeMap<Fingerprint, (IncomingAlert, i64)>>,
+    alerts: Mutex<BTreeMap<Fingerprint, QueuedAlert>>,
     added: Notify,
 }
 
@@ -26,10 +43,14 @@ impl AlertQueue {
     /// Adds alerts, and returns how many were rejected because the queue is full.
     pub(crate) fn push(&self, alerts: Vec<IncomingAlert>) -> u64 {
         let (mut queued, mut rejected, now_ms) = (self.alerts.lock(), 0, now_ms());
-        for alert in alerts {
+        for mut alert in alerts {
             let fingerprint = Fingerprint::from_labels(&alert.labels);
-            if queued.len() < MAX_ALERTS || queued.contains_key(&fingerprint) {
-                queued.insert(fingerprint, (alert, now_ms));
+            if queued.len() < MAX_ALERTS + reserved_alerts(&alert.labels) || queued.contains_key(&fingerprint)
+            {
+                let is_firing = alert.ends_at_ms.is_none_or(|ends_ms| ends_ms > now_ms);
+                alert.lifetime_ms = alert.ends_at_ms.filter(|_| is_firing).map(|ends_ms| ends_ms - now_ms);
+                let has_fired = is_firing || queued.get(&fingerprint).is_some_and(|older| older.has_fired);
+                queued.insert(fingerprint, QueuedAlert { alert, is_firing, has_fired });
             } else {
                 rejected += 1;
             }
@@ -57,17 +78,19 @@ impl AlertQueue {
     /// Returns false if the alerts are still queued.
     async fn commit(&self, handle: &TenantHandle, log_limiter: &LogLimiter) -> bool {
         let (mut taken, now_ms) = (std::mem::take(&mut *self.alerts.lock()), now_ms());
-        // A firing alert that expired in the queue must not be mistaken for a resolved one.
-        taken.retain(|_, (alert, queued_ms)| {
-            alert.ends_at_ms.is_none_or(|ends_ms| ends_ms <= *queued_ms || ends_ms > now_ms)
+        // A firing alert that expired in the queue is out of date, and another process may have resolved it.
+        taken.retain(|_, queued| {
+            !queued.is_firing || queued.alert.ends_at_ms.is_none_or(|ends_ms| ends_ms > now_ms)
         });
         handle.metrics.queued_alerts.set(taken.len() as i64);
-        let alerts: Arc<[IncomingAlert]> = taken.values().map(|(alert, _)| alert.clone()).collect();
+        let alerts: Arc<[IncomingAlert]> = taken.values().flat_map(QueuedAlert::versions).collect();
         let Ok(outcome) = handle.put_alerts(alerts).await else {
             let mut queued = self.alerts.lock();
             for (fingerprint, alert) in taken {
-                if queued.len() < MAX_ALERTS {
-                    queued.entry(fingerprint).or_insert(alert);
+                if let Some(newer) = queued.get_mut(&fingerprint) {
+                    newer.has_fired |= alert.has_fired;
+                } else if queued.len() < MAX_ALERTS {
+                    queued.insert(fingerprint, alert);
                 }
             }
             return false;
@@ -77,5 +100,35 @@ impl AlertQueue {
             tracing::warn!(tenant = handle.tenant.as_str(), count = outcome.rejected, %error, "alerts were rejected");
         }
         true
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn alert_that_ends_in_the_queue_is_committed_as_firing_first() {
+        let queue = AlertQueue::default();
+        let push = |ends_ms: i64| -> Vec<Option<i64>> {
+            queue.push(vec![IncomingAlert { ends_at_ms: Some(ends_ms), ..IncomingAlert::default() }]);
+            let queued = queue.alerts.lock();
+            queued.values().flat_map(QueuedAlert::versions).map(|alert| alert.ends_at_ms).collect()
+        };
+
+        assert_eq!(push(1), [Some(1)]);
+        assert_eq!(push(i64::MAX), [Some(i64::MAX)]);
+        assert_eq!(push(2), [None, Some(2)]);
+    }
+
+    #[test]
+    fn only_a_firing_alert_has_a_lifetime() {
+        let queue = AlertQueue::default();
+        for (ends_ms, is_firing) in [(i64::MAX, true), (1, false)] {
+            queue.push(vec![IncomingAlert { ends_at_ms: Some(ends_ms), ..IncomingAlert::default() }]);
+            let queued = queue.alerts.lock();
+            let mut versions = queued.values().flat_map(QueuedAlert::versions);
+            assert!(versions.all(|alert| alert.lifetime_ms.is_some() == is_firing));
+        }
     }
 }

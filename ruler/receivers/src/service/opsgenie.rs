@@ -62,7 +62,7 @@ fn validate(values: &Value) -> Result<(), String> {
 }
 
 fn build_requests(message: &mut MessageBuilder<'_>) -> Vec<ServiceRequest> {
-    let alias = message.notification.group_hash();
+    let alias = message.notification.incident_key();
     let source = message.plain("source", MAX_SOURCE_CHARS);
     let change = |method: RequestMethod, action: &str, body: Value| {
         let mut request = ServiceRequest::post(&["v2", "alerts", alias.as_str(), action], body);

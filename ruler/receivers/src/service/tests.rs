@@ -217,7 +217,7 @@ async fn opsgenie_alert_is_created_updated_and_closed_by_its_alias() {
     opsgenie.send(&notification("down")).await.unwrap();
     opsgenie.send(&resolved()).await.unwrap();
 
-    let alias = resolved().group_hash();
+    let alias = resolved().incident_key();
     let requests = server.requests();
     let targets: Vec<String> =
         requests.iter().map(|request| format!("{} {}", request.method, request.uri)).collect();

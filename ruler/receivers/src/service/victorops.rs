@@ -43,7 +43,7 @@ fn build_requests(message: &mut MessageBuilder<'_>) -> Vec<ServiceRequest> {
     // Without custom fields this is null, which the first assignment turns into an object.
     let mut body = message.nested("custom_fields", Escaping::None);
     body["message_type"] = json!(message_type);
-    body["entity_id"] = json!(message.notification.group_hash());
+    body["entity_id"] = json!(message.notification.incident_key());
     body["entity_display_name"] =
         json!(message.title("entity_display_name", Escaping::None, MAX_FIELD_CHARS));
     body["monitoring_tool"] = json!(message.short("monitoring_tool"));

@@ -213,6 +213,34 @@ fn overrides_replace_people_and_the_newest_wins() {
 }
 
 #[test]
+fn people_who_replace_each_other_swap_their_shifts() {
+    let schedule = schedule("UTC", "1970-01-01", "1d", "[]");
+    // In `a>b`, b replaces a. The last override applies only from `last_hours.start` to `last_hours.end`.
+    let check = |pairs: &str, last_hours: Range<i64>, expected: &str| {
+        let mut overrides: Vec<ScheduleOverride> = (0..)
+            .zip(pairs.split(' '))
+            .map(|(index, pair)| substitute(index, &pair[2..], Some(&pair[..1]), 0..3 * DAY_MS))
+            .collect();
+        let last = overrides.last_mut().unwrap();
+        (last.start_ms, last.end_ms) = (last_hours.start * HOUR_MS, last_hours.end * HOUR_MS);
+        assert_eq!(describe(&schedule, &overrides, 0..3 * DAY_MS).join(", "), expected, "{pairs}");
+    };
+
+    check("a>b b>a", 0..72, "b 0-24, a 24-48, c 48-72");
+    check("a>b b>a", 1..48, "b 0-24, a 24-48, c 48-72");
+    check("a>b b>c c>a", 0..72, "b 0-24, c 24-48, a 48-72");
+    check("a>b b>a b>c c>b", 0..72, "c 0-24, a 24-48, b 48-72");
+    check("a>x b>y x>y y>x", 0..72, "y 0-24, x 24-48, c 48-72");
+    // A substitute covers the shift that the replaced person has after the swap.
+    check("a>b b>a a>x", 0..72, "b 0-24, x 24-48, c 48-72");
+    // A chain of substitutes, and shifts that are handed back.
+    check("a>b b>c", 0..72, "c 0-48, c 48-72");
+    check("a>b b>a", 6..12, "b 0-6, a 6-12, b 12-24, b 24-48, c 48-72");
+    check("a>x x>a", 0..72, "a 0-24, b 24-48, c 48-72");
+    check("a>b b>x x>a", 6..12, "x 0-6, a 6-12, x 12-48, c 48-72");
+}
+
+#[test]
 fn finds_gaps_between_unsorted_and_overlapping_shifts() {
     assert_eq!(
         find_gaps([50..60, 10..40, 20..30, 60..70, 80..80, 120..130], 0..100),

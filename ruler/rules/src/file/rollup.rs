@@ -47,7 +47,7 @@ pub struct Rollup {
     pub matchers: Vec<Matcher>,
     /// The labels to keep or drop, as written.
     pub grouping: Grouping,
-    /// How far before a period the previous sample of a counter or histogram may be, in milliseconds.
+    /// How far before a period all series of a counter or histogram are read, in milliseconds.
     pub lookback_ms: i64,
     /// How far in the past a new rule starts, in milliseconds.
     pub backfill_ms: i64,

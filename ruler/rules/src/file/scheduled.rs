@@ -12,7 +12,10 @@ use super::RuleGroup;
 use super::rollup::{ROLLUP_FIELDS, Rollup, reserved_label_error};
 use super::sql::{SQL_RULE_FIELDS, SqlSink};
 
-const DEFAULT_DELAY_MS: i64 = 60_000;
+/// The delay of rules that write metrics, which alerts read and which later samples can correct.
+const METRICS_DELAY_MS: i64 = 60_000;
+/// How late a line or span may arrive and still be seen by rules, in milliseconds.
+pub const MAX_LATENESS_MS: i64 = 5 * 60_000;
 /// Every period writes to a journal or a file, to which no ingest limit applies.
 const MIN_INTERVAL_MS: i64 = 1_000;
 const MAX_NAME_BYTES: usize = 128;
@@ -68,6 +71,33 @@ impl ScheduledRule {
         self.rollup()?.target_tenant.as_ref()
     }
 
+    /// Returns whether the rule may write `metric`.
+    pub(crate) fn may_write_metric(&self, metric: &str) -> bool {
+        let Some(suffix) = metric.strip_prefix(self.name.as_str()) else { return false };
+        match &self.task {
+            ScheduledTask::Rollup(rollup) => rollup.kind.suffixes().contains(&suffix),
+            ScheduledTask::Sql(SqlSink::Metrics) => {
+                suffix.is_empty() || suffix.strip_prefix('_').is_some_and(|name| self.may_have_column(name))
+            }
+            ScheduledTask::Sql(_) => false,
+        }
+    }
+
+    /// Returns whether `name` is an alias or a whole item of a select list. The actual columns are unknown until the query
+    /// runs.
+    fn may_have_column(&self, name: &str) -> bool {
+        let query = self.query.to_ascii_lowercase().replace(',', " , ");
+        let words = query.split(|c: char| !c.is_ascii_alphanumeric() && c != '_' && c != ',');
+        let words: Vec<&str> = words.filter(|word| !word.is_empty()).chain([","]).collect();
+
+        words.windows(3).any(|window| match window {
+            ["as", word, _] | ["select" | "distinct" | ",", word, "," | "from"] => {
+                word.eq_ignore_ascii_case(name)
+            }
+            _ => false,
+        })
+    }
+
     /// Returns the period that starts at `start_ms`. It ends at the next multiple of the interval, so periods
     /// neither overlap nor leave a gap if the interval changes.
     #[must_use]
@@ -118,7 +148,11 @@ impl ScheduledRule {
             reader.report_error(fields.position_of("labels"), message);
         }
         let delay_ms = reader.duration_ms(&fields, "delay").or(group.query_offset_ms);
-        let rule = Self { name, task, query, delay_ms: delay_ms.unwrap_or(DEFAULT_DELAY_MS), labels };
+        let default_delay_ms = match task {
+            ScheduledTask::Sql(SqlSink::Table { .. } | SqlSink::Parquet) => MAX_LATENESS_MS,
+            ScheduledTask::Sql(SqlSink::Metrics) | ScheduledTask::Rollup(_) => METRICS_DELAY_MS,
+        };
+        let rule = Self { name, task, query, delay_ms: delay_ms.unwrap_or(default_delay_ms), labels };
         let (kind, identity) = if is_rollup { ("roll-ups", "name") } else { ("SQL rules", "sink and name") };
         let mut reject = |message: String| reader.report_error(node.position, message);
         if group.scheduled_rules.iter().any(|other| other.id() == rule.id()) {
@@ -173,6 +207,14 @@ mod tests {
         let group = RuleGroup::parse(text).unwrap();
         assert_eq!(group.scheduled_rules[0].first_start_ms(60_000, 600_000, 3_600_000), 240_000);
         assert_eq!(group.scheduled_rules[0].first_start_ms(60_000, 600_000, 120_000), 420_000);
+    }
+
+    #[test]
+    fn tables_and_files_wait_for_late_data() {
+        let rules = "{table: t, sql: SELECT 1}, {parquet: p, sql: SELECT 1}, {metrics: m, sql: SELECT 1}";
+        let group = RuleGroup::parse(&format!("{{name: g, rules: [{rules}]}}")).unwrap();
+        let delays_ms: Vec<i64> = group.scheduled_rules.iter().map(|rule| rule.delay_ms).collect();
+        assert_eq!(delays_ms, [300_000, 300_000, 60_000]);
     }
 
     #[test]

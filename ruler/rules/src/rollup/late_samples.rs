@@ -10,17 +10,20 @@
 //! remainder that offsets only later differences, and never the increase of a new period.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 use tricord_model::time_units::DAY_MS;
-use tricord_model::{CounterResetHint, FloatHistogram, Labels, SampleValue};
+use tricord_model::{CounterResetHint, FloatHistogram, Labels, SampleValue, Seq, ShardId};
 use tricord_series::histogram::{add, compact, detect_reset, subtract};
 
 /// Maximum number of earlier periods in a ledger.
 const MAX_LATE_PERIODS: i64 = 360;
 /// Maximum age of a period in a ledger. The results of periods are stored for twice as long.
 const MAX_LATENESS_MS: i64 = DAY_MS / 2;
+/// How often all periods of a ledger are counted again before the newest of them leaves it.
+const AUDITS_PER_LEDGER: usize = 6;
 /// A correction that is negative by at most this fraction of the counted increase is a rounding error.
 const ROUNDING_TOLERANCE: f64 = 1e-9;
 
@@ -32,10 +35,13 @@ pub struct InputLedger {
     pub fingerprint: u64,
     /// The number of samples that each period had before its latest revision was computed.
     pub sample_counts: Vec<u64>,
-    /// The revision of each period that the output includes.
+    /// The revision of each period that the output includes. The periods before an edit of the rule have none.
     pub revisions: Vec<u32>,
-    /// The age of the newest period that has lost samples to a delete or to retention.
+    /// The age of the newest period that may have lost samples to a delete or to retention.
     pub deletion_age: Option<usize>,
+    /// The WAL positions up to which the tenant was checked for samples that are older than the ledger.
+    #[serde(default)]
+    pub positions: BTreeMap<ShardId, Seq>,
 }
 
 impl InputLedger {
@@ -43,6 +49,14 @@ impl InputLedger {
     #[must_use]
     pub fn max_age(length_ms: i64) -> usize {
         (MAX_LATENESS_MS / length_ms.max(1)).min(MAX_LATE_PERIODS) as usize
+    }
+
+    /// Returns whether `period` must count all periods of the ledger, to find old samples that no recent ones lead to.
+    #[must_use]
+    pub fn is_audit_due(period: &Range<i64>) -> bool {
+        let length_ms = (period.end - period.start).max(1);
+        let spacing = (Self::max_age(length_ms) / AUDITS_PER_LEDGER).max(1) as i64;
+        period.end / length_ms % spacing == 0
     }
 
     /// Returns the age of the oldest period that has gained samples, or 0 if none has. `counts` and the age are
@@ -125,7 +139,7 @@ impl IncrementBalance {
 }
 
 /// Returns `new` minus `old`, or `None` if that is negative or the values are incompatible.
-fn increase_from(old: &SampleValue, new: &SampleValue) -> Option<SampleValue> {
+pub(super) fn increase_from(old: &SampleValue, new: &SampleValue) -> Option<SampleValue> {
     match (old, new) {
         (SampleValue::Float(old), SampleValue::Float(new)) => {
             let difference = *new - *old;
@@ -144,7 +158,7 @@ fn increase_from(old: &SampleValue, new: &SampleValue) -> Option<SampleValue> {
 }
 
 /// Adds `value` to the sum of a series. As in storage, an incompatible value starts a new sum.
-fn accumulate(sums: &mut Increments, labels: &Labels, value: &SampleValue) {
+pub(super) fn accumulate(sums: &mut Increments, labels: &Labels, value: &SampleValue) {
     let is_added = match (sums.get_mut(labels), value) {
         (Some(SampleValue::Float(sum)), SampleValue::Float(value)) => {
             *sum += *value;

@@ -1,7 +1,7 @@
 //! Tests that run the queries of roll-ups on in-memory series.
 
 use proptest::prelude::*;
-use tricord_model::{BucketSpan, STALE_NAN};
+use tricord_model::{BucketSpan, STALE_NAN, TagInterval};
 use tricord_promql::eval::{EvalOptions, NoRemoteParts, evaluate};
 use tricord_promql::parser::{ParserOptions, parse};
 use tricord_promql::value::EvalGrid;
@@ -49,10 +49,19 @@ fn run_period(storage: &MemoryStorage, fields: &str, number: i64) -> Result<Roll
     let grid = EvalGrid::instant(aggregator.period.end);
     let mut options = EvalOptions::new(grid);
     options.lookback_ms = aggregator.rollup.lookback_ms;
+    let run = |text: &str| {
+        let expr = parse(text, &ParserOptions::default()).unwrap();
+        samples_at_step(&evaluate(&expr, grid, storage, &NoRemoteParts, &options).unwrap().value, 0).unwrap()
+    };
+
     for query in aggregator.queries() {
-        let expr = parse(&query.text, &ParserOptions::default()).unwrap();
-        let value = evaluate(&expr, grid, storage, &NoRemoteParts, &options).unwrap().value;
-        aggregator.add_result(&query, samples_at_step(&value, 0)?, BTreeSet::new())?;
+        aggregator.add_result(&query, run(&query.text), BTreeSet::new())?;
+        let Some(mut search) = aggregator.start_gap_search(&query) else { continue };
+        search.add_resumed(run(&search.resumed_query()));
+        while let Some(round) = search.next_round() {
+            round.iter().for_each(|text| search.add_previous(run(text)));
+        }
+        aggregator.add_gaps(&query, search, BTreeSet::new())?;
     }
     Ok(aggregator.finish())
 }
@@ -104,10 +113,75 @@ fn counter_increases_handle_resets_and_churn() {
 }
 
 #[test]
-fn gap_is_bridged_only_within_the_lookback() {
-    let storage = storage(&[("m", "10 stale _ _ _ _ _ 50 51 52")]);
-    check(&storage, "type: counter", 2, &[("r", 42.0)]);
-    check(&storage, "type: counter, lookback: 1m", 2, &[("r", 2.0)]);
+fn gaps_are_bridged_with_any_lookback() {
+    let storage = storage(&[
+        ("m,pod=resumes", "10 stale _ _ _ _ _ 50 51 52"),
+        ("m,pod=restarts", "300 _ _ _ _ _ _ _ _ 200"),
+        ("m,pod=joins", "_ _ _ _ _ _ _ _ 7000 8000"),
+    ]);
+    for lookback in ["15m", "1m", "1s"] {
+        check(&storage, &format!("type: counter, by: [], lookback: {lookback}"), 2, &[("r", 1242.0)]);
+    }
+}
+
+#[test]
+fn histogram_gap_of_a_week_is_bridged() {
+    let number = 7 * 24 * 60;
+    let mut points = native_histograms(&[[5.0, 5.0], [6.0, 7.0]]);
+    points.t_ms[1] = number * PERIOD_MS + 1;
+    let mut storage = MemoryStorage::default();
+    storage.insert(&labels("m"), &points);
+
+    let result = run_period(&storage, "type: histogram", number).unwrap();
+    assert_eq!(only_histogram(&result).positive_buckets, [1.0, 2.0]);
+}
+
+#[test]
+fn series_without_a_previous_sample_is_reported_unless_it_starts_at_zero() {
+    let cases: [(i64, &str, &[&str]); 3] =
+        [(7, "5 9", &[]), (9, "5 9", &[NEW_SERIES_NOTICE]), (9, "5 0", &[])];
+    for (gap_days, values, expected) in cases {
+        let number = gap_days * 24 * 60;
+        let mut points = parse_floats(values);
+        points.t_ms[1] = number * PERIOD_MS + 1;
+        let mut storage = MemoryStorage::default();
+        storage.insert(&labels("m"), &points);
+
+        assert_eq!(run_period(&storage, "type: counter", number).unwrap().warnings, expected);
+    }
+}
+
+#[test]
+fn gauge_histogram_selects_and_groups_by_tags() {
+    let timeline =
+        |team: &str| vec![TagInterval { from_ms: i64::MIN, to_ms: i64::MAX, values: vec![team.into()] }];
+    let tags = TagMapping {
+        names: vec!["tag_team".into()],
+        key_labels: vec!["job".into()],
+        timelines: BTreeMap::from([
+            (labels("job=cart"), timeline("shop")),
+            (labels("job=db"), timeline("ops")),
+        ]),
+    };
+    let mut aggregator = start_period("type: gauge, output: histogram, by: [tag_team]", 0);
+    aggregator.rollup.matchers.push(Matcher::equal("tag_team", "shop"));
+    aggregator.set_tags(Some(Arc::new(tags)));
+    assert_eq!(aggregator.raw_selector(), Some(vec![Matcher::equal(METRIC_NAME, "m")]));
+
+    for series in ["m,job=cart", "m,job=db", "m,job=other"] {
+        aggregator.add_samples(&labels(series), &parse_floats("1 2")).unwrap();
+    }
+    let result = aggregator.finish();
+    assert_eq!((&result.samples[0].0, only_histogram(&result).count), (&labels("r,tag_team=shop"), 2.0));
+}
+
+#[test]
+fn every_period_is_audited_while_it_is_in_the_ledger() {
+    for length_ms in [1_000, PERIOD_MS, 60 * PERIOD_MS] {
+        let ages = 1..=InputLedger::max_age(length_ms) as i64;
+        let audits = ages.filter(|n| InputLedger::is_audit_due(&(n * length_ms..(n + 1) * length_ms)));
+        assert_eq!(audits.count(), 6);
+    }
 }
 
 #[test]
@@ -205,10 +279,9 @@ fn only_new_series_start_with_a_zero() {
 #[test]
 fn late_samples_revise_their_period_and_all_later_periods() {
     let ledger = InputLedger {
-        fingerprint: 0,
         sample_counts: vec![4, 1, 4, 4],
         revisions: vec![0, 0, 1, 0],
-        deletion_age: None,
+        ..InputLedger::default()
     };
     assert_eq!(ledger.advance(&[4, 4, 1, 3], 3).revisions, [0, 0, 0, 1]);
 
@@ -261,11 +334,27 @@ fn ledger_records_a_deletion_until_its_period_is_too_old() {
     }
 }
 
+#[test]
+fn only_deletes_of_the_input_metric_and_time_range_matter() {
+    let aggregator = start_period("type: histogram", 1);
+    for (label, value, start_ms, expected) in [
+        (METRIC_NAME, "m_bucket", 0, true),
+        ("pod", "a", 0, true),
+        (METRIC_NAME, "other", 0, false),
+        (METRIC_NAME, "m", 11, false),
+    ] {
+        let selectors = vec![vec![Matcher::equal(label, value)]];
+        let deletion = DeletionSpec { selectors, end_ms: 10, ..DeletionSpec::default() };
+        assert_eq!(aggregator.may_lose_input(&deletion, start_ms), expected, "{value}");
+    }
+}
+
 proptest! {
     /// Random values include resets at every position relative to the periods.
     #[test]
     fn increments_add_up_to_the_increase_of_the_input(
         values in proptest::collection::vec(proptest::option::of(0u8..20), 1..30),
+        fields in prop::sample::select(vec!["type: counter", "type: counter, lookback: 1s"]),
     ) {
         let points = floats(&values.iter().map(|value| value.map(f64::from)).collect::<Vec<_>>());
         let step_increase = |pair: &[f64]| if pair[1] < pair[0] { pair[1] } else { pair[1] - pair[0] };
@@ -273,7 +362,7 @@ proptest! {
         let mut storage = MemoryStorage::default();
         storage.insert(&labels("m"), &points);
         let samples: SeriesPoints = (0..10)
-            .flat_map(|number| run_period(&storage, "type: counter", number).unwrap().samples)
+            .flat_map(|number| run_period(&storage, fields, number).unwrap().samples)
             .map(|(_, sample)| sample)
             .collect();
         prop_assert_eq!(samples.floats.iter().sum::<f64>(), expected);

@@ -1,6 +1,6 @@
 //! The alert state machine: pending, firing (including `keep_firing_for`) and resolved.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use tricord_model::{Labels, METRIC_NAME, SampleValue};
 
@@ -11,10 +11,13 @@ use crate::file::{AlertingRule, Rule};
 use crate::vector_element::VectorElement;
 
 /// The metric with one series per pending or firing alert.
-pub(crate) const ALERTS: &str = "ALERTS";
+pub const ALERTS: &str = "ALERTS";
 /// The metric whose value is the time at which an alert became active, in seconds.
 pub(crate) const ALERTS_FOR_STATE: &str = "ALERTS_FOR_STATE";
-pub(crate) const ALERT_NAME_LABEL: &str = "alertname";
+/// The metric with one series per alert that fires only because of late data, or because a previous process left it.
+pub const LATE_ALERTS: &str = "tricord_alert_late";
+/// The label with the name of an alerting rule.
+pub const ALERT_NAME_LABEL: &str = "alertname";
 /// The label of [`ALERTS`] that contains the alert state.
 pub(crate) const ALERT_STATE_LABEL: &str = "alertstate";
 
@@ -64,9 +67,23 @@ pub struct Alert {
     pub resolved_ms: Option<i64>,
     /// When the last notification for the alert was created.
     pub(super) last_sent_ms: Option<i64>,
+    /// Like `last_sent_ms`, but only for a firing alert whose series was in the result.
+    pub(super) sent_on_time_ms: Option<i64>,
     /// Whether the alert was restored from stored series that another rule with the same name could also have
     /// written.
     pub(super) has_ambiguous_owner: bool,
+    /// Whether the alert is known only from the stored output of a previous process.
+    pub(super) is_adopted: bool,
+    /// Set if the alert was present in the last evaluation.
+    pub(super) source: Option<AlertSource>,
+}
+
+/// The series that an alert comes from.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub(super) struct AlertSource {
+    pub(super) fingerprint: u128,
+    /// Whether the series was in the result, instead of only in that of a recheck.
+    pub(super) is_prompt: bool,
 }
 
 /// The alerts of one rule, keyed by their labels.
@@ -76,28 +93,52 @@ pub(super) type AlertMap = BTreeMap<Labels, Alert>;
 pub(super) struct AlertSample {
     value: f64,
     annotations: BTreeMap<String, String>,
+    source: Option<AlertSource>,
+    /// The alert has been active at least since this time.
+    active_since_ms: i64,
 }
 
-/// Expands the rule's label and annotation templates for each series in `result`, and returns the alerts
-/// keyed by their labels.
+/// Expands the rule's label and annotation templates for each series in `result` or `late`, and returns the alerts
+/// keyed by their labels. The series in `late` have already lasted for the rule's `for` duration.
 pub(super) fn alerts_in_result(
     rule: &Rule,
     alerting: &AlertingRule,
-    result: Vec<VectorElement>,
+    mut result: Vec<VectorElement>,
+    late: &[VectorElement],
     template_context: &TemplateContext<'_>,
 ) -> Result<BTreeMap<Labels, AlertSample>, RuleFailure> {
-    let mut present = BTreeMap::new();
-    for sample in result {
+    let prompt_count = result.len();
+
+    // The recheck of a LogQL or TraceQL rule includes recent evaluations, so the current value replaces a late one. That of a
+    // PromQL rule is older, and must not end the `for` duration of an alert with other labels.
+    let mut replaced: BTreeSet<Labels> = BTreeSet::new();
+    if rule.expression.promql().is_none() {
+        let late_labels: BTreeSet<&Labels> = late.iter().map(|series| &series.labels).collect();
+        let also_late = result.iter().filter(|series| late_labels.contains(&series.labels));
+        replaced.extend(also_late.map(|series| series.labels.clone()));
+    }
+    result.extend(late.iter().filter(|series| !replaced.contains(&series.labels)).cloned());
+
+    let mut present: BTreeMap<Labels, AlertSample> = BTreeMap::new();
+    for (index, sample) in result.into_iter().enumerate() {
         let expander = TemplateExpander::new(&sample, template_context);
-        let mut labels = sample.labels.to_builder();
-        labels.remove(METRIC_NAME);
-        for (name, value) in expander.expand_labels(&alerting.label_templates)? {
-            labels.set(&name, &value);
-        }
-        let labels = labels.set(ALERT_NAME_LABEL, &rule.name).finish();
+        let labels = alert_labels(rule, alerting, &sample, &expander)?;
         let annotations = expander.expand_annotations(&alerting.annotation_templates);
         let value = if let SampleValue::Float(value) = sample.value { value } else { 0.0 };
-        if present.insert(labels.clone(), AlertSample { value, annotations }).is_some() {
+
+        let is_prompt = index < prompt_count;
+        let elapsed_ms = if is_prompt && !replaced.contains(&sample.labels) { 0 } else { alerting.for_ms };
+        let active_since_ms = template_context.now_ms.saturating_sub(elapsed_ms);
+        if !is_prompt && let Some(current) = present.get_mut(&labels) {
+            current.active_since_ms = active_since_ms;
+            continue;
+        }
+
+        let source = Some(AlertSource { fingerprint: sample.labels.fingerprint(), is_prompt });
+        if present
+            .insert(labels.clone(), AlertSample { value, annotations, source, active_since_ms })
+            .is_some()
+        {
             let message = format!(
                 "two series in the result produce the same alert after applying the rule's labels: {labels}"
             );
@@ -107,14 +148,30 @@ pub(super) fn alerts_in_result(
     Ok(present)
 }
 
+/// Returns the labels of the alert that a series of a rule's result produces.
+pub(super) fn alert_labels(
+    rule: &Rule,
+    alerting: &AlertingRule,
+    sample: &VectorElement,
+    expander: &TemplateExpander<'_>,
+) -> Result<Labels, String> {
+    let mut labels = sample.labels.to_builder();
+    labels.remove(METRIC_NAME);
+    for (name, value) in expander.expand_labels(&alerting.label_templates)? {
+        labels.set(&name, &value);
+    }
+    Ok(labels.set(ALERT_NAME_LABEL, &rule.name).finish())
+}
+
 /// Advances the alerts of a rule by one evaluation. `present` contains the alerts in the query result, and
-/// `outage` is set if that result may be based on incomplete data.
+/// `outage` is set if that result may be based on incomplete data. If `keeps_adopted` is set, adopted alerts keep firing.
 pub(super) fn advance(
     alerts: &mut AlertMap,
     mut present: BTreeMap<Labels, AlertSample>,
     rule: &AlertingRule,
     now_ms: i64,
     outage: Option<OutageEffect>,
+    keeps_adopted: bool,
 ) {
     if outage.is_some_and(|outage| outage.blocks_new_alerts) {
         present
@@ -123,40 +180,48 @@ pub(super) fn advance(
     let is_held =
         |alert: &Alert| !alert.has_ambiguous_owner && outage.is_some_and(|outage| outage.should_keep(alert));
 
+    alerts.values_mut().for_each(|alert| alert.source = None);
     alerts.retain(|labels, alert| match present.remove(labels) {
         Some(sample) if alert.state == AlertState::Inactive => {
-            *alert = Alert::new(sample, now_ms);
+            *alert = Alert::new(sample);
             alert.apply_for_duration(rule, now_ms);
             true
         }
-        Some(AlertSample { value, annotations }) => {
-            (alert.value, alert.annotations) = (value, annotations);
+        Some(AlertSample { value, annotations, source, active_since_ms }) => {
+            (alert.value, alert.annotations, alert.source) = (value, annotations, source);
+            alert.active_since_ms = alert.active_since_ms.min(active_since_ms);
             (alert.keep_firing_since_ms, alert.has_ambiguous_owner) = (None, false);
+            if std::mem::take(&mut alert.is_adopted) {
+                alert.last_sent_ms = None;
+            }
             alert.apply_for_duration(rule, now_ms);
             true
         }
-        None if is_held(alert) => true,
+        None if is_held(alert) || (keeps_adopted && alert.is_adopted) => true,
         None => alert.handle_absence(rule, now_ms),
     });
     for (labels, sample) in present {
-        let mut alert = Alert::new(sample, now_ms);
+        let mut alert = Alert::new(sample);
         alert.apply_for_duration(rule, now_ms);
         alerts.insert(labels, alert);
     }
 }
 
 impl Alert {
-    fn new(sample: AlertSample, now_ms: i64) -> Self {
+    fn new(sample: AlertSample) -> Self {
         Self {
             state: AlertState::Pending,
             annotations: sample.annotations,
             value: sample.value,
-            active_since_ms: now_ms,
+            active_since_ms: sample.active_since_ms,
             fired_ms: None,
             keep_firing_since_ms: None,
             resolved_ms: None,
             last_sent_ms: None,
+            sent_on_time_ms: None,
             has_ambiguous_owner: false,
+            is_adopted: false,
+            source: sample.source,
         }
     }
 
@@ -167,9 +232,9 @@ impl Alert {
         fired_ms: i64,
         has_ambiguous_owner: bool,
     ) -> Self {
-        let sample = AlertSample { value: 0.0, annotations: BTreeMap::new() };
+        let sample = AlertSample { value: 0.0, annotations: BTreeMap::new(), source: None, active_since_ms };
         let fired_ms = (state == AlertState::Firing).then_some(fired_ms);
-        Self { state, fired_ms, has_ambiguous_owner, ..Self::new(sample, active_since_ms) }
+        Self { state, fired_ms, has_ambiguous_owner, ..Self::new(sample) }
     }
 
     /// Switches between pending and firing according to the rule's `for` duration. A firing alert returns to
@@ -212,10 +277,10 @@ impl Alert {
 }
 
 /// Fails if a rule has more active alerts than the group's `limit`. The failure discards all of the rule's
-/// alerts.
-pub(super) fn check_limit(alerts: &AlertMap, limit: u64) -> Result<(), RuleFailure> {
+/// alerts. The `late_count` alerts about earlier times do not count.
+pub(super) fn check_limit(alerts: &AlertMap, limit: u64, late_count: usize) -> Result<(), RuleFailure> {
     let active = alerts.values().filter(|alert| alert.state != AlertState::Inactive).count();
-    if limit == 0 || active as u64 <= limit {
+    if limit == 0 || active.saturating_sub(late_count) as u64 <= limit {
         return Ok(());
     }
     let message = format!(
@@ -224,11 +289,15 @@ pub(super) fn check_limit(alerts: &AlertMap, limit: u64) -> Result<(), RuleFailu
     Err(RuleFailure { message, clears_alerts: true })
 }
 
-/// Returns the `ALERTS` and `ALERTS_FOR_STATE` samples of every active alert.
+/// Returns the `ALERTS` and `ALERTS_FOR_STATE` samples of every active alert, and those of [`LATE_ALERTS`].
 pub(super) fn samples(alerts: &AlertMap) -> Vec<VectorElement> {
     let mut samples = Vec::with_capacity(2 * alerts.len());
     for (labels, alert) in alerts.iter().filter(|(_, alert)| alert.state != AlertState::Inactive) {
         let mut builder = labels.to_builder();
+        if alert.is_adopted || alert.source.is_some_and(|source| !source.is_prompt) {
+            samples.push(VectorElement::float(builder.set(METRIC_NAME, LATE_ALERTS).finish(), 1.0));
+        }
+
         let for_state = builder.set(METRIC_NAME, ALERTS_FOR_STATE).finish();
         let state = builder.set(METRIC_NAME, ALERTS).set(ALERT_STATE_LABEL, alert.state.as_str()).finish();
         samples.push(VectorElement::float(state, 1.0));

@@ -9,7 +9,8 @@ use tricord_promql::ast::{Duration, MatrixSelector, VectorSelector};
 use tricord_promql::value::QueryValue;
 
 use super::alerts::{
-    ALERT_NAME_LABEL, ALERT_STATE_LABEL, ALERTS, ALERTS_FOR_STATE, Alert, AlertState, RESOLVED_RETENTION_MS,
+    ALERT_NAME_LABEL, ALERT_STATE_LABEL, ALERTS, ALERTS_FOR_STATE, Alert, AlertState, LATE_ALERTS,
+    RESOLVED_RETENTION_MS,
 };
 use super::{GroupState, RuleHealth, RuleState};
 use crate::file::RuleGroup;
@@ -32,7 +33,11 @@ impl RuleGroup {
         };
         let rule_selectors = |rule: &crate::file::Rule| match rule.alerting() {
             None => vec![selector(&rule.name, None)],
-            Some(_) => [ALERTS, ALERTS_FOR_STATE].map(|name| selector(name, Some(&rule.name))).to_vec(),
+            Some(_) => vec![
+                selector(ALERTS, Some(&rule.name)),
+                selector(ALERTS_FOR_STATE, Some(&rule.name)),
+                selector(LATE_ALERTS, None),
+            ],
         };
         self.rules.iter().flat_map(rule_selectors).collect()
     }

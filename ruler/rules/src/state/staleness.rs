@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use tricord_model::{Labels, METRIC_NAME, STALE_NAN};
 
 use super::GroupState;
-use super::alerts::{ALERT_NAME_LABEL, ALERT_STATE_LABEL, ALERTS, ALERTS_FOR_STATE};
+use super::alerts::{ALERT_NAME_LABEL, ALERT_STATE_LABEL, ALERTS, ALERTS_FOR_STATE, LATE_ALERTS};
 use crate::file::Rule;
 use crate::vector_element::VectorElement;
 
@@ -76,7 +76,7 @@ impl Rule {
         let is_static = |name: &str, value: &str| {
             !value.contains("{{") && !matches!(name, METRIC_NAME | ALERT_NAME_LABEL | ALERT_STATE_LABEL)
         };
-        matches!(labels.name(), ALERTS | ALERTS_FOR_STATE)
+        matches!(labels.name(), ALERTS | ALERTS_FOR_STATE | LATE_ALERTS)
             && has(ALERT_NAME_LABEL, &self.name)
             && self
                 .labels

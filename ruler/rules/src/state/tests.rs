@@ -40,6 +40,63 @@ fn run(
     written
 }
 
+#[test]
+fn late_alert_fires_at_once_and_resolves_when_it_is_released() {
+    let mut state = state("- {alert: A, expr: '{} | rate() > 0', for: 5m}\n");
+    state.set_late_alerts(0, up(&["a"]));
+    run(&mut state, 0, 600_000, Ok(Vec::new()));
+    let sent = state.take_due_notifications(600_000);
+    assert!(sent.len() == 1 && sent[0].ends_at_ms > 600_000, "{sent:?}");
+    assert!(state.notified_series(0, 600_000).is_empty());
+
+    state.set_late_alerts(0, Vec::new());
+    run(&mut state, 0, 630_000, Ok(up(&["a"])));
+    assert_eq!(state.notified_series(0, 630_000), [up(&["a"])[0].labels.fingerprint()]);
+
+    run(&mut state, 0, 660_000, Ok(Vec::new()));
+    assert_eq!(state.take_due_notifications(660_000)[0].ends_at_ms, 660_000);
+}
+
+#[test]
+fn late_alert_keeps_its_start_across_a_takeover() {
+    let mut state = state("- {alert: A, expr: '{} | rate() > 0'}\n");
+    let stored = |pairs: &[(&str, &str)], value: f64| {
+        let labels = [("alertname", "A"), ("instance", "a")].into_iter().chain(pairs.iter().copied());
+        (Labels::from_pairs(labels), [Sample::float(60_000, value)].into_iter().collect::<SeriesPoints>())
+    };
+    let output = QueryValue::Matrix(vec![
+        stored(&[("__name__", "ALERTS"), ("alertstate", "firing")], 1.0),
+        stored(&[("__name__", "ALERTS_FOR_STATE")], 30.0),
+    ]);
+    state.add_stored_output(&GroupSchedule::with_phase(30_000, 0), 60_000, &[output]);
+
+    // Neither the replay nor the catch-up has a recheck.
+    for eval_ms in [60_000, 90_000] {
+        run(&mut state, 0, eval_ms, Ok(Vec::new()));
+        assert!(state.take_due_notifications(eval_ms).is_empty());
+    }
+
+    state.set_late_alerts(0, up(&["a"]));
+    run(&mut state, 0, 120_000, Ok(Vec::new()));
+    assert_eq!(state.take_due_notifications(120_000)[0].starts_at_ms, 30_000);
+    assert_eq!(state.fired_times_ms(0)[&up(&["a"])[0].labels.fingerprint()], 30_000);
+}
+
+#[test]
+fn late_alerts_do_not_count_toward_the_limit() {
+    let group =
+        RuleGroup::parse("{name: g, limit: 1, rules: [{alert: A, expr: '{} | rate() > 0'}]}").unwrap();
+    let mut state = GroupState::new(Arc::new(group), Arc::default());
+    state.set_late_alerts(0, up(&["a"]));
+
+    run(&mut state, 0, 0, Err("timeout".to_owned()));
+    assert!(!state.has_raised_alerts(0, 0));
+
+    run(&mut state, 0, 60_000, Ok(up(&["b"])));
+    assert!(state.has_raised_alerts(0, 60_000));
+    assert_eq!(state.take_due_notifications(60_000).len(), 2);
+}
+
 fn format_sample(sample: &VectorElement) -> String {
     match &sample.value {
         SampleValue::Float(value) if is_stale(*value) => format!("{} ends", sample.labels),
@@ -178,6 +235,26 @@ fn alerts_of_failing_rule_are_resent_with_unchecked_since() {
     assert_eq!(resent[0].ends_at_ms, 90_000 + 240_000);
 }
 
+#[test]
+fn watchdogs_are_not_resent_while_heartbeats_are_withheld_or_their_rule_fails() {
+    let mut state =
+        state("- {alert: a, expr: up}\n- {alert: b, expr: vector(1)}\n- {alert: Watchdog, expr: up}\n");
+    for rule in 0..3 {
+        run(&mut state, rule, 0, Ok(up(&["1"])));
+    }
+    assert_eq!(state.take_due_notifications(0).len(), 3);
+    assert!(!state.has_due_heartbeat(30_000) && state.has_due_heartbeat(90_000));
+
+    state.withhold_heartbeats(true);
+    let resent = state.take_due_notifications(90_000);
+    assert_eq!((resent.len(), resent[0].labels.get("alertname")), (1, Some("a")));
+
+    state.withhold_heartbeats(false);
+    run(&mut state, 2, 120_000, Err("too many samples".to_owned()));
+    let resent = state.take_due_notifications(120_000);
+    assert_eq!((resent.len(), resent[0].labels.get("alertname")), (1, Some("b")));
+}
+
 /// Reference model: computes an alert's state and activation time at each evaluation from the full history.
 /// The state machine under test sees only the previous state.
 fn reference_states(
@@ -311,10 +388,8 @@ fn output_queries_cover_all_written_series() {
     let group = group("- {record: 'a:b', expr: up}\n- {record: 'a:b', expr: up}\n- {alert: C d, expr: up}\n");
     let queries: Vec<String> = group.output_queries().into_iter().collect();
     let alerts = |name: &str| format!(r#"{{__name__="{name}",alertname="C d"}}[1ms]"#);
-    assert_eq!(
-        queries,
-        [alerts("ALERTS"), alerts("ALERTS_FOR_STATE"), r#"{__name__="a:b"}[1ms]"#.to_owned()]
-    );
+    let metric = |name: &str| format!(r#"{{__name__="{name}"}}[1ms]"#);
+    assert_eq!(queries, [alerts("ALERTS"), alerts("ALERTS_FOR_STATE"), metric("a:b"), metric(LATE_ALERTS)]);
     assert_eq!(group.replay_duration_ms(), 15 * 60_000);
     for query in queries {
         tricord_promql::parser::parse(&query, &Default::default()).unwrap();
@@ -417,6 +492,34 @@ fn slow_catch_up_sends_no_alert_that_the_outage_fired() {
     assert_eq!(notify_at(&mut state, 630, &["gap"]), "");
 
     assert!(state.take_due_notifications(900_000).is_empty());
+}
+
+#[test]
+fn alerts_that_end_during_a_catch_up_are_sent_as_firing_and_then_as_resolved() {
+    let mut state = state("- {alert: a, expr: up, for: 30s}\n");
+    state.set_unsent_since_ms(60_001);
+    let results: [&[&str]; 4] = [&["replayed"], &["replayed", "a", "b"], &["a", "b"], &[]];
+    for (step, instances) in (0..).zip(results) {
+        run(&mut state, 0, step * 30_000, Ok(up(instances)));
+    }
+    assert_eq!(state.oldest_unsent_ms(), Some(90_000));
+
+    assert_eq!(notify_at(&mut state, 120, &["b"]), "-replayed +a +b");
+    assert_eq!(state.oldest_unsent_ms(), None);
+    assert_eq!(notify_at(&mut state, 150, &[]), "-a -b");
+    assert_eq!(notify_at(&mut state, 180, &[]), "");
+}
+
+#[test]
+fn problem_within_an_outage_is_sent_unless_a_gap_can_explain_it() {
+    for (expr, expected) in [("up == 0", ["", "+a", "-a"]), ("absent(up)", ["", "", ""])] {
+        let mut state = state(&format!("- {{alert: a, expr: '{expr}'}}\n"));
+        state.add_outage(Outage { start_ms: 0, end_ms: 3_000_000 });
+        run(&mut state, 0, 30_000, Ok(up(&["a"])));
+        run(&mut state, 0, 60_000, Ok(Vec::new()));
+
+        assert_eq!([3000, 3120, 3150].map(|second| notify_at(&mut state, second, &[])), expected, "{expr}");
+    }
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! The routes of inspection, incidents and SLOs.
 
+use crate::types::heartbeats::HeartbeatList;
 use crate::types::incidents::{
     Incident, IncidentAssignment, IncidentList, IncidentNote, IncidentParams, IncidentsParams,
 };
@@ -20,6 +21,8 @@ crate::endpoint::endpoints! {
         DISABLE_CHECK(CheckParams) -> DisabledCheckList = PUT ["/checks/disabled"], Admin;
         /// Enable that check again
         ENABLE_CHECK(CheckParams) -> DisabledCheckList = DELETE ["/checks/disabled"], Admin;
+        /// List the heartbeats
+        LIST_HEARTBEATS(()) -> HeartbeatList = GET ["/heartbeats"], Read;
         /// [List incidents](incidents.md#api)
         LIST(IncidentsParams) -> IncidentList = GET ["/incidents"], Read;
         /// Inspect a time, update the incidents with its findings, and list the open incidents

@@ -1,5 +1,7 @@
 //! The routes that accept telemetry.
 
+use crate::types::heartbeats::HeartbeatParams;
+
 crate::endpoint::endpoints! {
     group "ingestion";
 
@@ -10,6 +12,14 @@ crate::endpoint::endpoints! {
         IMPORT_JSON = POST ["/api/v1/import"], Write + Ingestion;
         /// [Prometheus text format](../send/metrics.md#push-from-a-script) and OpenMetrics
         IMPORT_TEXT = POST ["/api/v1/import/prometheus"], Write + Ingestion;
+        /// Push or delete a [Pushgateway group](../alert/jobs.md#pushgateway-api)
+        PUSH_GROUP = PUT|POST|DELETE ["/metrics/job/{*path}", "/metrics/job@base64/{*path}"], Write + Ingestion;
+        /// List the Pushgateway groups
+        LIST_GROUPS = GET ["/api/v1/metrics"], Read;
+        /// Send a job's [heartbeat](../alert/jobs.md#heartbeats)
+        SEND_HEARTBEAT(HeartbeatParams) -> () = POST ["/api/v1/heartbeats/{name}"], Write + Ingestion;
+        /// Delete a heartbeat
+        DELETE_HEARTBEAT(()) -> () = DELETE ["/api/v1/heartbeats/{name}"], Write + Audited;
         /// [Zipkin v2 spans](tracing-agents.md#zipkin)
         ZIPKIN = POST ["/api/v2/spans"], Write + Ingestion;
         /// [Pyroscope push](profile-formats.md#routes), as protobuf or JSON

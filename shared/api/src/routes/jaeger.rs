@@ -14,7 +14,7 @@ crate::endpoint::endpoints! {
         SEARCH = GET ["/traces"], Read;
         /// Trace by ID
         TRACE = GET ["/traces/{id}"], Read;
-        /// Service dependencies, counted over the newest traces
+        /// Service dependencies, from the service map
         DEPENDENCIES = GET ["/dependencies"], Read;
         /// Convert OTLP JSON to Jaeger's format, without storing it
         TRANSFORM = POST ["/transform"], Read;

@@ -2,11 +2,11 @@
 
 use crate::Opaque;
 use crate::types::on_call::{
-    AcknowledgeRequest, AcknowledgementLinkParams, AlertFeedbackRequest, AlertRecipientList,
-    AlertRecipientParams, NoiseRanking, OnCallActorParams, OnCallConfirmation, OnCallHistory,
-    OnCallHistoryParams, OnCallOverride, OnCallPage, OnCallRangeParams, OnCallStatus, PageChangeRequest,
-    PageList, PageListParams, PageWebhookResult, ReceiverTestReport, ReceiverTestRequest, ScheduleList,
-    ScheduleOverrideRequest,
+    AcknowledgeParams, AcknowledgeRequest, AcknowledgementLinkParams, AlertFeedbackRequest,
+    AlertRecipientList, AlertRecipientParams, NoiseRanking, OnCallActorParams, OnCallConfirmation,
+    OnCallHistory, OnCallHistoryParams, OnCallOverride, OnCallPage, OnCallRangeParams, OnCallStatus,
+    PageChangeRequest, PageList, PageListParams, PageWebhookResult, ReceiverTestReport, ReceiverTestRequest,
+    ScheduleList, ScheduleOverrideRequest,
 };
 
 crate::endpoint::endpoints! {
@@ -23,7 +23,8 @@ crate::endpoint::endpoints! {
         /// Get a page with its alerts
         GET_PAGE(()) -> OnCallPage = GET ["/pages/{id}"], Read;
         /// Acknowledge a page, optionally for a `duration`
-        ACKNOWLEDGE((), AcknowledgeRequest) -> OnCallPage = POST ["/pages/{id}/acknowledge"], Responder;
+        ACKNOWLEDGE(AcknowledgeParams, AcknowledgeRequest) -> OnCallPage =
+            POST ["/pages/{id}/acknowledge"], Responder;
         /// Remove the acknowledgement
         UNACKNOWLEDGE((), PageChangeRequest) -> OnCallPage = POST ["/pages/{id}/unacknowledge"], Responder;
         /// Resolve a page of an external Alertmanager

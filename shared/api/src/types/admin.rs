@@ -55,6 +55,9 @@ pub struct TenantRetention {
     pub class: String,
     /// Null if data is kept forever.
     pub period_ms: Option<i64>,
+    /// The time before which `retention_size` has expired all data.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub size_cutoff_ms: Option<i64>,
 }
 
 /// The number of items that were rejected for one reason.

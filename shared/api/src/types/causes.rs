@@ -158,8 +158,23 @@ pub struct AffectedEndpoint {
     pub endpoint: String,
     /// The share of the window's requests that fail or are missing because of the cause.
     pub failed_share: f64,
+    /// The part of `failed_share` that is missing.
+    #[serde(default)]
+    pub missing_share: f64,
     /// The time that the cause adds to the mean request of the window.
     pub added_seconds: f64,
+}
+
+/// Returns the verb for lost requests, of which `missing_share` never arrived and the others failed.
+#[must_use]
+pub fn loss_verb(failed_share: f64, missing_share: f64) -> &'static str {
+    if missing_share <= 0.0 {
+        "fail"
+    } else if missing_share < failed_share {
+        "fail or are missing"
+    } else {
+        "are missing"
+    }
 }
 
 /// What a piece of evidence shows.

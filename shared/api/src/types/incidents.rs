@@ -9,12 +9,17 @@ use tricord_model::period::Period;
 
 use super::causes::{AffectedEndpoint, CauseEvidence, omit_quoted_text};
 use super::changes::Change;
+use super::entities::EntityKind;
 use super::inspection::{Finding, Severity};
 use crate::parameters::parameters;
 use crate::time::TimeParam;
 
 /// The name of the alert that reports an incident.
 pub const INCIDENT_ALERT_NAME: &str = "TricordIncident";
+/// The name of the pipeline that is the cause of an [overflow](Incident::is_overflow).
+pub const OVERFLOW_ENTITY_NAME: &str = "further problems";
+/// The label, with the value `true`, that marks the alert of a warning incident with a burning SLO.
+pub const SLO_BURN_LABEL: &str = "slo_burn";
 /// The kind of the documents that store incidents.
 pub const INCIDENT_DOCUMENT_KIND: &str = "incidents";
 /// The annotation with the error lines of an alert's service.
@@ -116,6 +121,15 @@ pub struct Incident {
     pub baseline: Period,
     /// Oldest first.
     pub timeline: Vec<IncidentEvent>,
+}
+
+impl Incident {
+    /// Returns whether the incident collects the findings beyond the limit of open incidents, as its related findings.
+    #[must_use]
+    pub fn is_overflow(&self) -> bool {
+        let entity = &self.cause.entity;
+        entity.kind == EntityKind::Pipeline && entity.name == OVERFLOW_ENTITY_NAME
+    }
 }
 
 /// An alert of a rule.

@@ -66,8 +66,11 @@ pub struct AlertRecipient {
     pub receiver: String,
     /// The kind of each integration, such as `slack`.
     pub integrations: Vec<String>,
-    /// Whether its notifications fail, because its settings cannot be loaded.
+    /// Whether one of its integrations is failing.
     pub is_unavailable: bool,
+    /// The error of that integration.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_error: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub chain: Option<String>,
 }

@@ -63,6 +63,8 @@ pub struct SetupField {
     pub example: String,
     pub required: bool,
     pub secret: bool,
+    /// Whether the value has several lines.
+    pub multiline: bool,
     /// If it is not empty, these are the valid values, and the first is the default.
     pub choices: Vec<String>,
 }

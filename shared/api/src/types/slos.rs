@@ -103,7 +103,7 @@ pub struct SloStatus {
     pub covered: Option<Period>,
     pub total: f64,
     pub bad: f64,
-    /// The percentage of good events. Absent if there are no events.
+    /// The percentage of good events. Absent if there are no events, or if a gap in the data may hide an outage that misses the objective.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub compliance: Option<f64>,
     /// The unused share of the error budget. It is 1 without bad events, and negative if the objective is missed.

@@ -119,7 +119,13 @@ fn downsampled_series_round_trips() {
     let raw = SeriesPoints { t_ms: vec![5, 50_000], floats: vec![1.0, 2.0], ..SeriesPoints::default() };
     let info = DownsamplingInfo {
         ranges: vec![DownsampledRange { from_ms: 0, until_ms: 59_999, interval_ms: 60_000 }],
-        dropped: vec![DroppedSamples { first_ms: 5, last_ms: 50_000, count: 3, sum: 4.5 }],
+        dropped: vec![DroppedSamples {
+            first_ms: 5,
+            last_ms: 50_000,
+            count: 3,
+            sum: 4.5,
+            reset_correction: Some(7.0),
+        }],
     };
     let downsampled = SeriesPoints { downsampling: Some(Box::new(info)), ..raw.clone() };
     let series =

@@ -17,7 +17,7 @@ use tokio::sync::mpsc;
 use tokio_rustls::TlsAcceptor;
 
 use super::*;
-use crate::{HttpClient, HttpClientConfig, read_body};
+use crate::{HttpClient, HttpClientConfig, RequestTrace, read_body};
 
 struct TestIdentity {
     certificate: rcgen::Certificate,
@@ -181,6 +181,39 @@ async fn trusted_ca_certificate_is_a_server_certificate_only_if_it_is_valid() {
     ] {
         let server = TestIdentity::self_signed(&params);
         check(&server, &server, expected).await;
+    }
+}
+
+#[tokio::test]
+async fn every_probe_sees_the_expiry_of_a_valid_or_invalid_certificate() {
+    let dir = tempfile::tempdir().unwrap();
+    for (name, year, tls_config, expected) in [
+        ("127.0.0.1", 3001, "ca_file: ca.crt", "success"),
+        ("127.0.0.1", 2001, "ca_file: ca.crt", "Expired"),
+        ("127.0.0.1", 2001, "insecure_skip_verify: true", "success"),
+        ("hidden.test", 3001, "ca_file: ca.crt", "NotValidForName"),
+    ] {
+        let mut params = leaf_params(name);
+        params.not_after = rcgen::date_time_ymd(year, 1, 1);
+        let server = TestIdentity::self_signed(&params);
+        server.write(dir.path(), "ca");
+        let address = serve(server.server_config(&TLS12, None)).await;
+
+        let url = Url::parse(&format!("https://{address}")).unwrap();
+        let settings = client(&format!("tls_config: {{{tls_config}}}"), dir.path()).settings().clone();
+        let prober = HttpClient::new(settings.for_probes());
+
+        // A resumed session would have no certificates.
+        for is_http in [true, true, false, false] {
+            let trace = RequestTrace::default();
+            let result = match is_http {
+                true => prober.fetch_status(&url, &trace).await.map(drop),
+                false => prober.connect(&url, true, &trace).await,
+            };
+            let text = result.map_or_else(String::from, |()| "success".to_owned());
+            assert!(text.contains(expected) && !text.contains("hidden"), "expected {expected:?}: {text}");
+            assert_eq!(trace.summary().earliest_expiry_s, Some(params.not_after.unix_timestamp()));
+        }
     }
 }
 

@@ -11,6 +11,8 @@ use rustls::server::ParsedCertificate;
 use rustls::{CertificateError, DigitallySignedStruct, Error, RootCertStore, SignatureScheme};
 use x509_parser::prelude::{FromDer, X509Certificate};
 
+use crate::trace;
+
 /// Signature schemes that the crypto provider cannot verify. Only [`NoVerifier`] offers them.
 const UNVERIFIABLE_SCHEMES: [SignatureScheme; 4] = [
     SignatureScheme::ECDSA_NISTP521_SHA512,
@@ -45,6 +47,7 @@ impl ServerCertVerifier for ServerVerifier {
         _ocsp_response: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
+        trace::record_certificates(end_entity, intermediates);
         let certificate = ParsedCertificate::try_from(end_entity)?;
 
         if self.trusted.iter().any(|trusted| trusted[..] == end_entity[..]) {
@@ -60,7 +63,10 @@ impl ServerCertVerifier for ServerVerifier {
             )?;
         }
 
-        verify_server_name(&certificate, name)?;
+        verify_server_name(&certificate, name).map_err(|error| {
+            // The error lists the names in the certificate, and a probe reveals no text of a server.
+            if trace::is_active() { Error::from(CertificateError::NotValidForName) } else { error }
+        })?;
         Ok(ServerCertVerified::assertion())
     }
 
@@ -113,12 +119,13 @@ pub(super) struct NoVerifier(pub(super) WebPkiSupportedAlgorithms);
 impl ServerCertVerifier for NoVerifier {
     fn verify_server_cert(
         &self,
-        _end_entity: &CertificateDer<'_>,
-        _intermediates: &[CertificateDer<'_>],
+        end_entity: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
         _name: &ServerName<'_>,
         _ocsp_response: &[u8],
         _now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
+        trace::record_certificates(end_entity, intermediates);
         Ok(ServerCertVerified::assertion())
     }
 

@@ -65,6 +65,9 @@ impl HttpsClient {
             .timer(TokioTimer::new())
             .pool_timer(TokioTimer::new())
             .pool_idle_timeout(settings.idle_timeout);
+        if !settings.reuses_connections {
+            builder.pool_max_idle_per_host(0);
+        }
         Self(builder.build(connector))
     }
 

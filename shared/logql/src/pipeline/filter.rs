@@ -116,7 +116,7 @@ fn compare_label(labels: &mut impl FilterLabels, label: &str, comparison: Numeri
 }
 
 /// Calls `visit` with the name of each label that `filter` reads.
-pub(super) fn for_each_label<'a>(filter: &'a LabelFilter, visit: &mut impl FnMut(&'a str)) {
+pub(crate) fn for_each_label<'a>(filter: &'a LabelFilter, visit: &mut impl FnMut(&'a str)) {
     match filter {
         LabelFilter::Text(matcher) => visit(&matcher.name),
         LabelFilter::Number(label, ..) | LabelFilter::Duration(label, ..) | LabelFilter::Bytes(label, ..) => {

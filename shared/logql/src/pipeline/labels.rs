@@ -5,7 +5,7 @@ use tricord_model::Labels;
 use super::LabelCategory;
 
 /// Label that holds the error type.
-pub(super) const ERROR_LABEL: &str = "__error__";
+pub(crate) const ERROR_LABEL: &str = "__error__";
 /// Label that holds the error message.
 pub(super) const ERROR_DETAILS_LABEL: &str = "__error_details__";
 /// Suffix for a label whose name conflicts with a stream label or with structured metadata.

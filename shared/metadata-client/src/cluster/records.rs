@@ -7,11 +7,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tokio::sync::watch;
+use tricord_routing::ShardMap;
 use tricord_wire::proto::metadata as pb;
 use tricord_wire::{Error, ErrorKind, Metadata};
 
 use super::ClusterHandle;
-use crate::namespaces::{RULE_GROUPS, SETUP, SETUP_FORMAT_LEVEL};
+use crate::namespaces::{INGESTER_WRITABLE, RULE_GROUPS, SETUP, SETUP_FORMAT_LEVEL};
 
 /// The format level from which all metadata members can store records.
 pub const RECORDS_FORMAT_LEVEL: u32 = 5;
@@ -22,6 +23,10 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
 const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// The delay before a failed refresh of a watched copy is repeated.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+/// The longest time by which a refresh delays a request.
+const READ_REFRESH_TIMEOUT: Duration = Duration::from_secs(2);
+/// Members confirm the shard map every second while they have a leader, so an older map indicates an outage.
+const MAX_CONFIRMED_MAP_AGE: Duration = Duration::from_secs(3);
 /// Size at which a batch of imported records ends. Members must replicate it between two Raft heartbeats.
 const IMPORT_BATCH_BYTES: usize = 256 << 10;
 /// Maximum number of records in a batch. Each rule group takes its own Raft log entry.
@@ -96,10 +101,11 @@ impl ClusterHandle {
             return Err(Error::new(ErrorKind::Conflict, message));
         }
 
+        let is_ingester_writable = INGESTER_WRITABLE.iter().any(|namespace| namespace.contains(collection));
         let rpc = |member: Arc<dyn Metadata>| {
             let request = request.clone();
             async move {
-                if crate::namespaces::SPREAD_STREAMS.contains(&request.collection) {
+                if is_ingester_writable {
                     member.commit_spread_streams(request).await
                 } else {
                     member.commit_records(request).await
@@ -131,6 +137,33 @@ impl ClusterHandle {
                 }
             }
         }
+    }
+
+    /// Runs the `refresh` of a watched copy before a request reads it, because a watch lags behind the changes that other
+    /// processes have acknowledged. Without a quorum, the request uses the copy as it is. `refresh` may be canceled.
+    pub async fn refresh_for_read(&self, refresh: impl Future<Output = Result<(), Error>>) {
+        if self.map_age() > MAX_CONFIRMED_MAP_AGE {
+            return;
+        }
+
+        let result = tokio::time::timeout(READ_REFRESH_TIMEOUT, refresh).await;
+        if !matches!(result, Ok(Ok(()))) {
+            tracing::debug!(
+                ?result,
+                "cannot refresh the configuration; serving the request from the last copy"
+            );
+        }
+    }
+
+    /// Returns the shard map after a [refresh](Self::refresh_for_read). It is too expensive for writes and queries.
+    #[tricord_runtime::boxed_future]
+    pub async fn latest_map(&self) -> Arc<ShardMap> {
+        let refresh = async {
+            let version = self.status(READ_REFRESH_TIMEOUT).await?.map.map_or(0, |map| map.version);
+            self.wait_for(READ_REFRESH_TIMEOUT, |map| map.version >= version).await.map(drop)
+        };
+        self.refresh_for_read(refresh).await;
+        self.map()
     }
 
     /// Returns a receiver that is notified within about a second of any change to the store.

@@ -4,7 +4,7 @@
 pub const COLLISION_LABEL: &str = "otel_collision";
 
 /// Size of a run: the index of its first series and the fields of its origin, all little-endian.
-const RUN_BYTES: usize = 20;
+const RUN_BYTES: usize = 28;
 
 /// Hashes of the OTLP input from which a series was translated. They are equal on all ingesters, and become the value
 /// of [`COLLISION_LABEL`], so changing them changes the identity of series.
@@ -16,11 +16,13 @@ pub struct Origin {
     pub names: u32,
     /// The properties that an upgrade of the sender can change, such as the scope's version and the unit.
     pub details: u32,
+    /// The start time of a data point whose sample is stored without one, such as a gauge's, or else 0.
+    pub start_ms: i64,
 }
 
 impl Origin {
     /// The origin of a series that is not checked for collisions.
-    pub const NONE: Self = Self { resource: 0, names: 0, details: 0 };
+    pub const NONE: Self = Self { resource: 0, names: 0, details: 0, start_ms: 0 };
 
     /// Decodes the output of an [`OriginWriter`]. Yields the origin of each series, and never ends.
     pub fn decode_all(encoded: &[u8]) -> impl Iterator<Item = Self> + use<'_> {
@@ -28,14 +30,22 @@ impl Origin {
         let mut current = Self::NONE;
 
         (0u32..).map(move |index| {
-            if let Some([_, _, _, _, fields @ ..]) = runs.next_if(|run| run[..4] == index.to_le_bytes()) {
-                let bits = u128::from_le_bytes(*fields);
-                current =
-                    Self { resource: bits as u64, names: (bits >> 64) as u32, details: (bits >> 96) as u32 };
+            if let Some(run) = runs.next_if(|run| run[..4] == index.to_le_bytes()) {
+                current = Self {
+                    resource: u64::from_le_bytes(field_at(run, 4)),
+                    names: u32::from_le_bytes(field_at(run, 12)),
+                    details: u32::from_le_bytes(field_at(run, 16)),
+                    start_ms: i64::from_le_bytes(field_at(run, 20)),
+                };
             }
             current
         })
     }
+}
+
+#[inline]
+fn field_at<const N: usize>(run: &[u8; RUN_BYTES], offset: usize) -> [u8; N] {
+    std::array::from_fn(|index| run[offset + index])
 }
 
 /// Run-length encoder for the origins of a batch's series.
@@ -55,6 +65,7 @@ impl OriginWriter {
             self.encoded.extend(origin.resource.to_le_bytes());
             self.encoded.extend(origin.names.to_le_bytes());
             self.encoded.extend(origin.details.to_le_bytes());
+            self.encoded.extend(origin.start_ms.to_le_bytes());
         }
     }
 

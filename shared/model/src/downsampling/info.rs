@@ -14,17 +14,70 @@ pub struct DownsampledRange {
     pub interval_ms: i64,
 }
 
-/// The float samples of a gauge that were dropped from one interval.
-#[derive(Clone, Copy, Debug, PartialEq)]
+/// The float samples that were dropped from one interval.
+#[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct DroppedSamples {
     /// The timestamp of the interval's first kept sample.
     pub first_ms: i64,
-    /// The timestamp of the interval's last kept sample, which is later than `first_ms`.
+    /// The timestamp of the interval's last kept sample. It is later than `first_ms` if `count` is not 0.
     pub last_ms: i64,
     /// The number of dropped samples.
     pub count: u32,
     /// The sum of their values.
     pub sum: f64,
+    /// The amount that `increase` over the kept samples misses, because decreases were dropped. `None` if the
+    /// interval has no decrease, if its series keeps all decreases, or if the amount is unknown.
+    pub reset_correction: Option<f64>,
+}
+
+impl DroppedSamples {
+    /// Returns whether the interval may have lost resets without a correction. `t_ms` and `floats` are the kept
+    /// samples of a series that does not keep all decreases.
+    #[must_use]
+    pub fn has_unknown_resets(&self, t_ms: &[i64], floats: &[f64]) -> bool {
+        if self.count == 0 || self.reset_correction.is_some() {
+            return false;
+        }
+        let from = t_ms.partition_point(|t| *t < self.first_ms);
+        let to = t_ms.partition_point(|t| *t <= self.last_ms);
+        floats.get(from..to).unwrap_or_default().windows(2).any(|pair| pair[1] < pair[0])
+    }
+
+    /// Converts intervals to the records of storage and partials, which have no field for a reset correction.
+    ///
+    /// Two empty records at the interval's last sample hold the correction and its negation as their sums. Release
+    /// 0.3.0 gives empty records no weight in queries, and they cancel out if it downsamples further.
+    #[must_use]
+    pub fn to_records(intervals: &[Self]) -> Vec<Self> {
+        let mut records = Vec::with_capacity(intervals.len());
+        for interval in intervals {
+            records.push(Self { reset_correction: None, ..*interval });
+            if let Some(correction) = interval.reset_correction {
+                let empty = Self { first_ms: interval.last_ms, last_ms: interval.last_ms, ..Self::default() };
+                // Unlike negation, subtraction never yields -0, which compresses badly.
+                records.extend([correction, 0.0 - correction].map(|sum| Self { sum, ..empty }));
+            }
+        }
+        records
+    }
+
+    /// Reverses [`DroppedSamples::to_records`].
+    #[must_use]
+    pub fn from_records(mut records: &[Self]) -> Vec<Self> {
+        let mut intervals = Vec::with_capacity(records.len());
+        while let [interval, rest @ ..] = records {
+            let is_attached = |record: &Self| record.count == 0 && record.last_ms == interval.last_ms;
+            let (reset_correction, rest) = match rest {
+                [plus, minus, rest @ ..] if interval.count > 0 && is_attached(plus) && is_attached(minus) => {
+                    (Some(plus.sum), rest)
+                }
+                _ => (None, rest),
+            };
+            intervals.push(Self { reset_correction, ..*interval });
+            records = rest;
+        }
+        intervals
+    }
 }
 
 /// Describes the downsampled parts of one series.
@@ -34,7 +87,8 @@ pub struct DownsamplingInfo {
     /// how far depends on the storage layout. Query results must therefore depend only on the ranges that
     /// contain samples.
     pub ranges: Vec<DownsampledRange>,
-    /// The dropped samples of each interval that has any, sorted by time.
+    /// The dropped samples of each interval that has any, sorted by time. A series with the name of a counter also
+    /// has an entry for its other intervals, for [`DownsamplingInfo::has_sums`].
     pub dropped: Vec<DroppedSamples>,
 }
 
@@ -60,6 +114,22 @@ impl DownsamplingInfo {
         let (current_ms, next_ms) = (*t_ms.get(index)?, *t_ms.get(index + 1)?);
         let interval_ms = self.overlapping(current_ms, current_ms).next()?.interval_ms;
         (next_ms <= interval_end(current_ms, interval_ms)).then_some(interval_ms)
+    }
+
+    /// Returns whether the counts and sums of a series with the name of a counter are complete in the intervals of
+    /// `t_ms`. Release 0.3.0 computes none for such a series, and leaves those of shorter intervals in place.
+    #[must_use]
+    pub fn has_sums(&self, t_ms: &[i64]) -> bool {
+        t_ms.iter().all(|&time_ms| {
+            let Some(range) = self.overlapping(time_ms, time_ms).next() else { return true };
+            let from_ms = interval_start(time_ms, range.interval_ms);
+            let until_ms = interval_end(time_ms, range.interval_ms);
+            let first = self.dropped.partition_point(|dropped| dropped.first_ms < from_ms);
+            let mut entries = self.dropped[first..].iter().take_while(|dropped| dropped.first_ms <= until_ms);
+
+            // Such a series has no corrections, but three entries that 0.3.0 has left in place can decode as one.
+            entries.next().is_some_and(|entry| entry.reset_correction.is_none()) && entries.next().is_none()
+        })
     }
 
     /// Appends a range that starts no earlier than the last one, and joins the two if possible.
@@ -132,9 +202,10 @@ impl DownsamplingInfo {
     /// Appends the ranges and the dropped samples to `out`, for a partial.
     pub fn encode(&self, out: &mut Writer<'_>) {
         self.encode_ranges(out);
-        out.u64(self.dropped.len() as u64);
+        let records = DroppedSamples::to_records(&self.dropped);
+        out.u64(records.len() as u64);
         let mut previous_ms = 0;
-        for dropped in &self.dropped {
+        for dropped in &records {
             out.i64(dropped.first_ms.wrapping_sub(previous_ms));
             out.i64(dropped.last_ms.wrapping_sub(dropped.first_ms));
             out.u64(u64::from(dropped.count));
@@ -149,12 +220,15 @@ impl DownsamplingInfo {
     /// Same as [`DownsamplingInfo::decode_ranges`].
     pub fn decode(input: &mut Reader<'_>) -> Result<Self, CodecError> {
         let mut info = Self::decode_ranges(input)?;
+        let mut records = Vec::new();
         let mut first_ms = 0i64;
         for _ in 0..input.count(11)? {
             first_ms = first_ms.wrapping_add(input.i64()?);
             let last_ms = first_ms.wrapping_add(input.i64()?);
-            info.dropped.push(DroppedSamples { first_ms, last_ms, count: input.u32()?, sum: input.f64()? });
+            let (count, sum) = (input.u32()?, input.f64()?);
+            records.push(DroppedSamples { first_ms, last_ms, count, sum, reset_correction: None });
         }
+        info.dropped = DroppedSamples::from_records(&records);
         Ok(info)
     }
 }

@@ -51,6 +51,47 @@ pub enum NameScope {
     Word,
 }
 
+/// Defines [`NAMES`] and [`find_name`] from one list. The lookup is a `match`, because ingestion tries many words.
+macro_rules! level_names {
+    ($($($name:literal)|+ => ($level:literal, $scope:ident),)+) => {
+        /// Each lowercase name, with its level and its widest scope.
+        const NAMES: &[(&[u8], &str, NameScope)] = &[$($(($name, $level, NameScope::$scope),)+)+];
+
+        #[inline]
+        fn find_name(lowercase: &[u8]) -> Option<(&'static str, NameScope)> {
+            match lowercase {
+                $($($name)|+ => Some(($level, NameScope::$scope)),)+
+                _ => None,
+            }
+        }
+    };
+}
+
+level_names! {
+    b"trace" => ("trace", Word),
+    b"trc" | b"trce" | b"trac" | b"vrb" | b"finer" | b"finest" => ("trace", MarkedWord),
+    b"silly" => ("trace", Value),
+    b"debug" => ("debug", Word),
+    b"dbg" | b"dbug" | b"debu" | b"fine" | b"verbose" => ("debug", MarkedWord),
+    b"info" => ("info", Word),
+    b"inf" | b"information" | b"notice" => ("info", MarkedWord),
+    b"informational" | b"log" | b"note" | b"config" | b"success" | b"http" => ("info", Value),
+    b"warn" | b"warning" => ("warn", Word),
+    b"wrn" => ("warn", MarkedWord),
+    b"error" | b"err" => ("error", Word),
+    b"erro" | b"eror" | b"severe" | b"crit" | b"alert" => ("error", MarkedWord),
+    b"fail" | b"exception" | b"dpanic" => ("error", Value),
+    b"critical" => ("critical", Word),
+    b"fatal" => ("fatal", Word),
+    b"ftl" | b"fata" | b"panic" | b"pani" | b"pnc" | b"emerg" | b"emergency" => ("fatal", MarkedWord),
+}
+
+/// Returns the lowercase names that denote `level` in `place`.
+pub fn names(level: &str, place: NameScope) -> impl Iterator<Item = &'static str> {
+    let matching = NAMES.iter().filter(move |(_, own, scope)| *own == level && *scope >= place);
+    matching.filter_map(|(name, ..)| std::str::from_utf8(name).ok())
+}
+
 /// Returns the precedence of `name` as a level key (lower wins), or `None` if it is not a level key.
 #[inline]
 #[must_use]
@@ -81,8 +122,6 @@ pub fn is_traceback_key(name: &str) -> bool {
 #[inline]
 #[must_use]
 pub fn from_name(name: &str, place: NameScope) -> Option<&'static str> {
-    use NameScope::{MarkedWord, Value, Word};
-
     let mut buffer = [0; MAX_NAME_BYTES];
     let lowercase = buffer.get_mut(..name.len())?;
     lowercase.copy_from_slice(name.as_bytes());
@@ -93,25 +132,7 @@ pub fn from_name(name: &str, place: NameScope) -> Option<&'static str> {
         whole => whole,
     };
 
-    let (level, scope) = match stem {
-        b"trace" => ("trace", Word),
-        b"trc" | b"trce" | b"trac" | b"vrb" | b"finer" | b"finest" => ("trace", MarkedWord),
-        b"silly" => ("trace", Value),
-        b"debug" => ("debug", Word),
-        b"dbg" | b"dbug" | b"debu" | b"fine" | b"verbose" => ("debug", MarkedWord),
-        b"info" => ("info", Word),
-        b"inf" | b"information" | b"notice" => ("info", MarkedWord),
-        b"informational" | b"log" | b"note" | b"config" | b"success" | b"http" => ("info", Value),
-        b"warn" | b"warning" => ("warn", Word),
-        b"wrn" => ("warn", MarkedWord),
-        b"error" | b"err" => ("error", Word),
-        b"erro" | b"eror" | b"severe" | b"crit" | b"alert" => ("error", MarkedWord),
-        b"fail" | b"exception" | b"dpanic" => ("error", Value),
-        b"critical" => ("critical", Word),
-        b"fatal" => ("fatal", Word),
-        b"ftl" | b"fata" | b"panic" | b"pani" | b"pnc" | b"emerg" | b"emergency" => ("fatal", MarkedWord),
-        _ => return None,
-    };
+    let (level, scope) = find_name(stem)?;
     (scope >= place).then_some(level)
 }
 

@@ -51,7 +51,7 @@ pub struct LogsWriter {
     label_bytes: usize,
     /// Index in `streams` by encoded labels.
     stream_indexes: HashMap<Vec<u8>, u32, foldhash::fast::RandomState>,
-    /// Hashes of the records added with [`Self::push_distinct`].
+    /// Hashes of the records added with [`Self::push_distinct`] and [`Self::push_with_hash`].
     seen: HashSet<u128, foldhash::fast::RandomState>,
     /// Runs of consecutive rows of one stream, as `(stream index, row count)`.
     runs: Vec<(u32, u64)>,
@@ -96,6 +96,15 @@ impl LogsWriter {
     pub fn push_distinct(&mut self, stream: &[(&str, &str)], row: &LogRow<'_>) {
         let (stream_index, hash) = self.hash_record(stream, row);
         if self.seen.insert(hash) {
+            self.append(stream_index, hash, row);
+        }
+    }
+
+    /// Like [`Self::push_distinct`], but `hash` identifies the record instead of its content. It becomes part of
+    /// the stream's stored hash.
+    pub fn push_with_hash(&mut self, stream: &[(&str, &str)], row: &LogRow<'_>, hash: u128) {
+        if self.seen.insert(hash) {
+            let stream_index = self.intern_stream(stream);
             self.append(stream_index, hash, row);
         }
     }

@@ -117,6 +117,28 @@ proptest! {
     }
 
     #[test]
+    fn totals_do_not_depend_on_the_name(
+        samples in any::<bool>().prop_flat_map(any_samples),
+        name in prop::sample::select(vec!["requests_sum", "jobs_done"]),
+    ) {
+        let raw = TestSeries::new(name, samples);
+        let (downsampled, end) = (raw.downsampled(10, 100 * HOUR_MS), EvalGrid::instant(100 * HOUR_MS));
+        for function in ["sum", "count", "avg", "max"] {
+            let query = format!("{function}_over_time({name}[100h])");
+            prop_assert_eq!(downsampled.values(&query, end), raw.values(&query, end), "{}", query);
+        }
+        let query = format!("increase({name}[100h] anchored)");
+        let (increase, annotations) = downsampled.evaluate(&query, end);
+        if annotations.warnings.is_empty() {
+            prop_assert_eq!(increase, raw.values(&query, end));
+        } else {
+            let pairs = raw.0[0].1.floats.windows(2);
+            let small_decreases = pairs.filter(|pair| pair[1] < pair[0] && pair[1] * 2.0 > pair[0]).count();
+            prop_assert!(name == "jobs_done" && small_decreases >= 4, "only noise may lose its increase");
+        }
+    }
+
+    #[test]
     fn increase_between_kept_samples_is_exact(samples in any_samples(true)) {
         let raw = TestSeries::new("requests_total", samples);
         let downsampled = raw.downsampled(5, 100 * HOUR_MS);
@@ -178,12 +200,82 @@ fn lookback_covers_dropped_samples_but_not_the_end_of_a_series() {
 }
 
 #[test]
+fn outages_keep_their_length() {
+    let flapping = TestSeries::new("up", scraped(2, |n| f64::from(n % 7 != 2 && n % 120 >= 9)));
+    let noisy =
+        TestSeries::new("up", scraped(2, |n| if n % 120 / 3 == 8 { 0.0 } else { (1 + n * n % 101) as f64 }));
+    let (query, end) = ("count_over_time((up == 0)[2h:15s])", EvalGrid::instant(2 * HOUR_MS));
+    for raw in [flapping, noisy] {
+        assert_close(&raw.downsampled(10, 2 * HOUR_MS).values(query, end), &raw.values(query, end), 0.0);
+    }
+}
+
+#[test]
+fn data_without_sums_or_reset_corrections_warns_at_any_resolution() {
+    for (name, function) in [("requests_sum", "sum_over_time"), ("jobs_done", "increase")] {
+        let mut stored = TestSeries::new(name, scraped(1, |n| (n % 6) as f64)).downsampled(5, HOUR_MS);
+        let info = stored.0[0].1.downsampling.as_mut().unwrap();
+        info.dropped.retain(|_| !is_counter_name(name));
+        info.dropped.iter_mut().for_each(|dropped| dropped.reset_correction = None);
+
+        for series in [stored.downsampled(10, HOUR_MS), stored] {
+            let (_, annotations) =
+                series.evaluate(&format!("{function}({name}[1h])"), EvalGrid::instant(HOUR_MS));
+            assert_eq!(annotations.warnings.len(), 1, "{function}({name})");
+        }
+    }
+}
+
+#[test]
+fn noise_keeps_only_its_extremes_but_a_crash_loop_keeps_its_increase() {
+    let (query, end) = ("increase(m[1h] anchored)", EvalGrid::instant(HOUR_MS));
+    let noise = TestSeries::new("m", scraped(1, |n| (1_000 - n) as f64)).downsampled(5, HOUR_MS);
+    let points = &noise.0[0].1;
+    assert_eq!(points.len(), 2 * 12);
+    assert_eq!(DroppedSamples::to_records(&points.downsampling.as_ref().unwrap().dropped).len(), 12);
+    assert_eq!(noise.evaluate(query, end).1.warnings.len(), 1);
+
+    let crash_loop = TestSeries::new("m", scraped(1, |n| (n % 3 * 100 + n % 11) as f64));
+    let (increase, annotations) = crash_loop.downsampled(5, HOUR_MS).evaluate(query, end);
+    assert_eq!(increase, crash_loop.values(query, end));
+    assert!(annotations.warnings.is_empty());
+}
+
+#[test]
+fn unknown_resets_stay_visible_at_a_longer_interval() {
+    // The first sample is the minimum, the last is the maximum, and all decreases are between them.
+    let raw = TestSeries::new("jobs_done", scraped(1, |n| (n % 40 * 10 + n % 2 * 15) as f64));
+    let mut stored = raw.downsampled(1, HOUR_MS);
+    let info = stored.0[0].1.downsampling.as_mut().unwrap();
+    info.dropped =
+        vec![DroppedSamples { first_ms: 1_234, last_ms: 46_234, count: 1, ..DroppedSamples::default() }];
+
+    let end = EvalGrid::instant(10 * MINUTE_MS);
+    let (_, annotations) = stored.downsampled(10, HOUR_MS).evaluate("increase(jobs_done[10m])", end);
+    assert_eq!(annotations.warnings.len(), 1);
+}
+
+#[test]
+fn reset_corrections_change_no_sum_or_count_of_the_records() {
+    let downsampled = TestSeries::new("jobs_done", scraped(1, |n| (n % 6) as f64)).downsampled(5, HOUR_MS);
+    let intervals = &downsampled.0[0].1.downsampling.as_ref().unwrap().dropped;
+    let records = DroppedSamples::to_records(intervals);
+    let totals =
+        |all: &[DroppedSamples]| all.iter().fold((0, 0.0), |(n, sum), one| (n + one.count, sum + one.sum));
+
+    assert!(records.len() > intervals.len());
+    assert_eq!(totals(&records), totals(intervals));
+    assert_eq!(DroppedSamples::from_records(&records), *intervals);
+}
+
+#[test]
 fn approximate_functions_warn() {
     for (name, function, is_approximate) in [
         ("temperature", "stddev_over_time", true),
         ("temperature", "absent_over_time", true),
         ("temperature", "avg_over_time", false),
-        ("requests_total", "avg_over_time", true),
+        ("requests_total", "avg_over_time", false),
+        ("requests_total", "min_over_time", true),
         ("requests_total", "irate", true),
         ("requests_total", "increase", false),
     ] {
@@ -262,4 +354,69 @@ fn gauge_histograms_keep_their_totals_and_spikes() {
     let value = |query: &str| downsampled.values(query, EvalGrid::instant(HOUR_MS));
     assert_eq!(value("histogram_count(sum_over_time(latency[1h]))"), [Some(2400.0)]);
     assert_close(&value("histogram_quantile(1, sum_over_time(latency[1h]))"), &[Some(16.0)], 1e-9);
+}
+
+#[test]
+fn rewritten_intervals_are_exact_or_warn() {
+    let value = |n: i64| (n * n % 101 + n * 200) as f64;
+    let steps = grid(HOUR_MS, HOUR_MS, HOUR_MS);
+    let rewrite = |stored: &TestSeries, samples: Vec<Sample>| {
+        let (labels, kept) = &stored.0[0];
+        let mut all: Vec<Sample> = kept.iter().chain(samples).collect();
+        all.sort_by_key(|sample| sample.t_ms);
+        all.dedup_by_key(|sample| sample.t_ms);
+
+        let mut merged: SeriesPoints = all.into_iter().collect();
+        add_downsampling(&mut merged, &kept.t_ms, *kept.downsampling.clone().unwrap());
+        TestSeries(vec![(labels.clone(), merged)])
+    };
+
+    for name in ["temperature", "requests_total"] {
+        let query = format!("sum_over_time({name}[1h])");
+        let raw = TestSeries::new(name, scraped(1, value));
+        let check = |series: &TestSeries, is_exact: bool| {
+            let (values, annotations) = series.evaluate(&query, steps);
+            assert_eq!(annotations.warnings.is_empty(), is_exact, "{name}: {annotations:?}");
+            assert!(!is_exact || values == raw.values(&query, steps), "{name}: {values:?}");
+        };
+
+        let stored = raw.downsampled(5, HOUR_MS);
+        check(&rewrite(&stored, scraped(1, value).collect()), true);
+        check(&rewrite(&stored, scraped(1, |n| value(n) + 1.0).collect()), false);
+
+        let partial = rewrite(&stored, scraped(1, value).take(10).collect());
+        check(&partial, false);
+        assert_eq!(partial.values(&query, steps), raw.values(&query, steps), "{name}");
+        check(&partial.downsampled(10, HOUR_MS), false);
+        check(&rewrite(&partial, scraped(1, value).collect()), true);
+
+        // Two retention classes can each have a downsampled copy.
+        let mut twice = stored.clone();
+        let kept = &stored.0[0].1;
+        add_downsampling(&mut twice.0[0].1, &kept.t_ms, *kept.downsampling.clone().unwrap());
+        check(&twice, false);
+    }
+}
+
+#[test]
+fn partly_deleted_intervals_warn() {
+    for name in ["temperature", "requests_total"] {
+        // The delete leaves only the last sample of the first interval.
+        let mut series = TestSeries::new(name, scraped(1, |n| n as f64)).downsampled(5, HOUR_MS);
+        let points = &mut series.0[0].1;
+        let mut info = points.downsampling.take().unwrap();
+        points.retain_range(MINUTE_MS, HOUR_MS);
+        restrict_and_mark(&mut info, &points.t_ms);
+        points.downsampling = Some(info);
+
+        for series in [series.downsampled(10, HOUR_MS), series] {
+            for function in ["sum", "count", "max"] {
+                let query = format!("{function}_over_time({name}[10m])");
+                let warns = |end_ms: i64| {
+                    !series.evaluate(&query, grid(end_ms, end_ms, HOUR_MS)).1.warnings.is_empty()
+                };
+                assert_eq!([10 * MINUTE_MS, 20 * MINUTE_MS].map(warns), [true, false], "{query}");
+            }
+        }
+    }
 }

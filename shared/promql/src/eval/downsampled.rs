@@ -2,19 +2,21 @@
 //!
 //! Storage returns such a series with its neighboring samples on both sides of the requested range. A step
 //! whose window has only raw samples is evaluated as usual. At the other steps, `rate`, `increase` and `delta`
-//! interpolate at the edges of the window, and sums, counts and averages include the dropped samples.
+//! interpolate at the edges of the window, and increases, sums, counts and averages include the dropped samples.
 
 use std::ops::Range;
 
 use smallvec::SmallVec;
-use tricord_model::downsampling::{DownsamplingInfo, DroppedSamples, MAX_SCRAPE_GAP_MS};
+use tricord_model::downsampling::{
+    DownsamplingInfo, DroppedSamples, MAX_SCRAPE_GAP_MS, interval_end, interval_start,
+};
 use tricord_model::{Labels, SeriesPoints};
 use tricord_series::KahanSum;
 
 use super::range::{RangeSeries, WindowBounds, slice_window};
 use super::{Evaluator, Result};
 use crate::ast::RangeMode;
-use crate::downsampling::is_counter_name;
+use crate::downsampling::{is_counter_name, is_deletion_marker, is_uncertainty_marker};
 use crate::functions::Function;
 use crate::kernels::extended::interpolate;
 use crate::kernels::{self, KernelContext, SampleWindow, WindowValue};
@@ -88,17 +90,26 @@ pub(super) struct DownsampledCursor<'a> {
     is_counter: bool,
     /// The dropped samples that the current or a later window can overlap.
     dropped: &'a [DroppedSamples],
+    /// The first and last millisecond of each partly deleted interval, in ascending order.
+    partly_deleted: Vec<(i64, i64)>,
     /// Whether the result of any step so far is approximate.
     pub(super) is_approximate: bool,
 }
 
 impl<'a> DownsampledCursor<'a> {
     pub(super) fn new(series: &'a RangeSeries, info: &'a DownsamplingInfo) -> Self {
+        let to_interval = |marker: &DroppedSamples| {
+            let interval_ms = info.overlapping(marker.first_ms, marker.first_ms).next()?.interval_ms;
+            Some((interval_start(marker.first_ms, interval_ms), interval_end(marker.first_ms, interval_ms)))
+        };
+        let markers = info.dropped.iter().filter(|entry| is_deletion_marker(entry));
+
         Self {
             series,
             info,
             is_counter: is_counter_name(series.labels.name()),
             dropped: &info.dropped,
+            partly_deleted: markers.filter_map(to_interval).collect(),
             is_approximate: false,
         }
     }
@@ -111,15 +122,39 @@ impl<'a> DownsampledCursor<'a> {
         mut histograms: WindowBounds,
     ) -> Result<Option<WindowValue>> {
         use Function as F;
+        let next = self.partly_deleted.partition_point(|(_, until_ms)| *until_ms <= context.start_ms);
+        self.is_approximate |=
+            self.partly_deleted.get(next).is_some_and(|(from_ms, _)| *from_ms < context.end_ms);
+
         let (series, info) = (self.series, self.info);
         let (float_t_ms, histogram_t_ms) = (&series.floats.t_ms[..], &series.histograms.t_ms[..]);
         let float_interval_ms = window_interval_ms(info, float_t_ms, floats.from..floats.to);
         let histogram_interval_ms = window_interval_ms(info, histogram_t_ms, histograms.from..histograms.to);
+        let mut correction = 0.0;
         if float_interval_ms > 0 || histogram_interval_ms > 0 {
-            let is_gauge = !self.is_counter && histogram_interval_ms == 0 && histograms.from == histograms.to;
+            let is_float = histogram_interval_ms == 0 && histograms.from == histograms.to;
+            let is_gauge = is_float && !self.is_counter;
+            let needs_sums = matches!(context.function, F::SumOverTime | F::CountOverTime | F::AvgOverTime);
+            if needs_sums && is_float {
+                // The sums of only some intervals improve a total, but would skew an average.
+                let has_sums = self.has_sums(floats);
+                if has_sums || (context.function != F::AvgOverTime && floats.from < floats.to) {
+                    self.is_approximate |= !has_sums;
+                    return Ok(self.aggregate(context, &slice_window(series, floats, histograms)));
+                }
+            }
+
             self.is_approximate |= !is_exact(context.function, is_gauge);
-            if is_gauge && matches!(context.function, F::SumOverTime | F::CountOverTime | F::AvgOverTime) {
-                return Ok(self.aggregate(context, &slice_window(series, floats, histograms)));
+            if matches!(context.function, F::Rate | F::Increase) {
+                // Interpolation ignores start timestamps.
+                let starts_ms =
+                    [floats.slice(&series.floats.start_ms), histograms.slice(&series.histograms.start_ms)];
+                let mut starts_ms = starts_ms.into_iter().flatten();
+                self.is_approximate |=
+                    context.start_timestamps && starts_ms.any(|start_ms| *start_ms > context.start_ms);
+                if is_gauge {
+                    correction = self.reset_correction(context);
+                }
             }
             if context.mode == RangeMode::Default
                 && matches!(context.function, F::Rate | F::Increase | F::Delta)
@@ -130,10 +165,54 @@ impl<'a> DownsampledCursor<'a> {
             histograms = self.widen(context, histogram_t_ms, histograms, histogram_interval_ms);
         }
         let window = slice_window(series, floats, histograms);
-        if let Some(value) = rate_without_resets(context, &window) {
-            return Ok(Some(WindowValue::Float(value)));
+        let mut value = match rate_without_resets(context, &window) {
+            Some(value) => Some(WindowValue::Float(value)),
+            None if window.is_empty() => None,
+            None => kernels::apply(context, &window)?,
+        };
+        if correction != 0.0
+            && let Some(WindowValue::Float(value)) = &mut value
+        {
+            *value += correction;
         }
-        if window.is_empty() { Ok(None) } else { kernels::apply(context, &window) }
+        Ok(value)
+    }
+
+    /// Returns whether the sums of all intervals that a window of floats overlaps are known.
+    fn has_sums(&self, floats: WindowBounds) -> bool {
+        let from = floats.from.saturating_sub(usize::from(floats.from == floats.to));
+        !self.is_counter || self.info.has_sums(&self.series.floats.t_ms[from..floats.to])
+    }
+
+    /// Returns the intervals with dropped samples in `(start_ms, end_ms]`, each with the fraction that is inside.
+    fn advance_dropped(
+        &mut self,
+        start_ms: i64,
+        end_ms: i64,
+    ) -> impl Iterator<Item = (&'a DroppedSamples, f64)> + use<'a> {
+        let passed = self.dropped.iter().take_while(|dropped| dropped.last_ms <= start_ms).count();
+        let remaining: &'a [DroppedSamples] = &self.dropped[passed..];
+        self.dropped = remaining;
+
+        remaining.iter().take_while(move |dropped| dropped.first_ms < end_ms).filter_map(move |dropped| {
+            let overlap_ms = dropped.last_ms.min(end_ms).saturating_sub(dropped.first_ms.max(start_ms));
+            let length_ms = dropped.last_ms.saturating_sub(dropped.first_ms);
+            (overlap_ms > 0).then_some((dropped, overlap_ms as f64 / length_ms as f64))
+        })
+    }
+
+    /// Returns the amount that `rate` or `increase` misses because resets were dropped.
+    fn reset_correction(&mut self, context: &KernelContext<'_>) -> f64 {
+        let series = self.series;
+        let mut total = 0.0;
+        for (dropped, share) in self.advance_dropped(context.start_ms, context.end_ms) {
+            let correction = dropped.reset_correction.unwrap_or(0.0);
+            total += correction * share;
+            self.is_approximate |= (correction != 0.0 && share < 1.0)
+                || is_uncertainty_marker(dropped)
+                || dropped.has_unknown_resets(&series.floats.t_ms, &series.floats.values);
+        }
+        if context.function == Function::Rate { total / context.range_seconds() } else { total }
     }
 
     /// Adds the neighboring samples that a downsampled window needs: those to interpolate from, or the previous
@@ -171,21 +250,15 @@ impl<'a> DownsampledCursor<'a> {
         bounds
     }
 
-    /// Computes the sum, count or average of a gauge. If the window covers only a part of an interval, the
+    /// Computes the sum, count or average of floats. If the window covers only a part of an interval, the
     /// dropped samples of that interval count in proportion.
     fn aggregate(&mut self, context: &KernelContext<'_>, window: &SampleWindow<'_>) -> Option<WindowValue> {
-        let (start_ms, end_ms) = (context.start_ms, context.end_ms);
-        let passed = self.dropped.iter().take_while(|dropped| dropped.last_ms <= start_ms).count();
-        self.dropped = &self.dropped[passed..];
         let (mut sum, mut count) = (KahanSum::default(), window.floats.len() as f64);
         window.floats.iter().for_each(|value| sum.add(*value));
-        for dropped in self.dropped.iter().take_while(|dropped| dropped.first_ms < end_ms) {
-            let overlap_ms = dropped.last_ms.min(end_ms).saturating_sub(dropped.first_ms.max(start_ms));
-            if overlap_ms > 0 {
-                let share = overlap_ms as f64 / dropped.last_ms.saturating_sub(dropped.first_ms) as f64;
-                sum.add(dropped.sum * share);
-                count += f64::from(dropped.count) * share;
-            }
+        for (dropped, share) in self.advance_dropped(context.start_ms, context.end_ms) {
+            sum.add(dropped.sum * share);
+            count += f64::from(dropped.count) * share;
+            self.is_approximate |= !self.is_counter && is_uncertainty_marker(dropped);
         }
         (count > 0.0).then(|| {
             WindowValue::Float(match context.function {
@@ -228,13 +301,13 @@ fn rate_without_resets(context: &KernelContext<'_>, window: &SampleWindow<'_>) -
     Some(if is_rate { (right - left) / context.range_seconds() } else { right - left })
 }
 
-/// Returns whether downsampling keeps everything that `function` needs in a range of whole intervals.
+/// Returns whether the kept samples and reset corrections are all that `function` needs in a range of whole intervals.
 #[inline]
 fn is_exact(function: Function, is_gauge: bool) -> bool {
     use Function as F;
     match function {
         F::Rate | F::Increase | F::MaxOverTime | F::LastOverTime | F::PresentOverTime => true,
-        F::MinOverTime | F::SumOverTime | F::CountOverTime | F::AvgOverTime => is_gauge,
+        F::MinOverTime => is_gauge,
         F::Resets => !is_gauge,
         _ => false,
     }

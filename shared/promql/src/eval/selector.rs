@@ -5,6 +5,7 @@ use tricord_model::{Labels, Matcher, SeriesPoints, is_stale};
 use tricord_series::histogram;
 
 use super::duration::{resolve_at_ms, resolve_duration_ms};
+use super::numeric_labels::widen_numeric_matchers;
 use super::{EvalOptions, Evaluator, Result};
 use crate::ast::{Pos, RangeMode, VectorSelector};
 use crate::kernels::extended;
@@ -84,7 +85,8 @@ impl Evaluator<'_> {
         self.check_cancelled()?;
         let max_samples = self.options.max_samples.saturating_sub(self.live_samples);
         let any_order = self.any_order;
-        let selection = SelectRequest { matchers, after_ms, until_ms, max_samples, any_order };
+        let matchers = widen_numeric_matchers(matchers);
+        let selection = SelectRequest { matchers: &matchers, after_ms, until_ms, max_samples, any_order };
         let mut series = self.storage.select(&selection)?;
         if self.histogram_usage.is_stats_only() {
             series.iter_mut().for_each(|(_, points)| histogram::strip_buckets(points));

@@ -49,6 +49,8 @@ pub struct SpanAggregator {
     max_exemplars: usize,
     /// Whether each span is counted with its sampling weight.
     is_weighted: bool,
+    /// Whether the end of a span selects its step, instead of the start.
+    is_by_end: bool,
     /// The index in `states` of each series.
     slots_by_key: HashMap<Vec<Value<'static>>, u32, foldhash::fast::RandomState>,
     bucket_slots: BucketSlots,
@@ -118,6 +120,7 @@ impl SpanAggregator {
             grid,
             max_exemplars,
             is_weighted: true,
+            is_by_end: false,
             slots_by_key: HashMap::default(),
             bucket_slots: BucketSlots::default(),
             states: Vec::new(),
@@ -144,6 +147,18 @@ impl SpanAggregator {
     #[must_use]
     pub fn with_precise_buckets(self, is_precise: bool) -> Self {
         Self { is_precise: is_precise && self.is_bucketed, ..self }
+    }
+
+    /// Sets whether spans are counted in the step in which they end. By default, their start selects the step.
+    #[must_use]
+    pub fn with_end_times(self, is_by_end: bool) -> Self {
+        Self { is_by_end: is_by_end && self.comparison.is_none(), ..self }
+    }
+
+    /// Returns whether spans are counted in the step in which they end.
+    #[must_use]
+    pub fn is_by_end(&self) -> bool {
+        self.is_by_end
     }
 
     /// Counts each subsequently added span `multiplier` times. Used when the caller processes only a sample
@@ -204,7 +219,9 @@ impl SpanAggregator {
 
     /// Adds a matching span. `tree` may be `None` if the query uses no trace-level attributes.
     fn add(&mut self, spans: &dyn SpanSource, tree: Option<&TraceTree<'_>>, span: usize) {
-        let time_ns = i64::try_from(spans.header(span).start_ns).unwrap_or(i64::MAX);
+        let header = spans.header(span);
+        let time_ns = if self.is_by_end { header.end_ns.max(header.start_ns) } else { header.start_ns };
+        let time_ns = i64::try_from(time_ns).unwrap_or(i64::MAX);
         let Some(step) = self.grid.bucket_index(time_ns) else { return };
         let weight = if self.is_weighted { spans.weight(span) } else { 1 };
         if self.comparison.is_some() {

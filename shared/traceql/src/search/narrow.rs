@@ -63,9 +63,12 @@ fn retain_related<C: SpanColumns>(columns: &C, rows: &mut Vec<u32>, relation: Re
         Relation::Sibling => (columns.parent_ids(rows), columns.parent_ids(targets)),
         Relation::Descendant | Relation::Ancestor => return,
     };
-
     let target_ids = HashSet::from_iter(target_ids);
-    retain_by(rows, &ids, |id| target_ids.contains(&id));
+
+    // A server span is also the child of the client span whose ID it shares.
+    let shared_ids = HashSet::from_iter(columns.span_ids(targets));
+    let ids = Vec::from_iter(ids.into_iter().zip(columns.span_ids(rows)));
+    retain_by(rows, &ids, |(id, own_id)| target_ids.contains(&id) || shared_ids.contains(&own_id));
 }
 
 fn narrow_by_aggregate<C: SpanColumns>(

@@ -1,4 +1,4 @@
-//! Scans the Prometheus text format and OpenMetrics.
+//! Scans the Prometheus text format and OpenMetrics. Unlike Prometheus, it accepts the CRLF line ends of scripts on Windows.
 
 use memchr::{memchr, memchr_iter, memchr2, memrchr};
 use tricord_model::{MetricMetadata, SampleValue};
@@ -34,10 +34,10 @@ pub(super) fn scan(
             [] => Ok(()),
             // Exporters in C may send the terminator of their string. Prometheus stops reading there.
             [0, ..] if !openmetrics => break,
-            b"# EOF" if openmetrics => Err("unexpected data after # EOF".to_owned()),
+            b"# EOF" | b"# EOF\r" if openmetrics => Err("unexpected data after # EOF".to_owned()),
             [b'#', comment @ ..] => {
                 if wants_metadata {
-                    family.add_comment(comment, visitor);
+                    family.add_comment(comment.strip_suffix(b"\r").unwrap_or(comment), visitor);
                 }
                 Ok(())
             }
@@ -77,7 +77,8 @@ fn join_lines(text: &[u8]) -> Option<(Vec<u8>, usize)> {
 
 /// Removes the last line, which shows that an OpenMetrics response is complete.
 fn strip_eof(body: &[u8]) -> Result<&[u8], String> {
-    match body.strip_suffix(b"\n").unwrap_or(body).strip_suffix(b"# EOF") {
+    let without_line_end = body.strip_suffix(b"\r\n").or_else(|| body.strip_suffix(b"\n"));
+    match without_line_end.unwrap_or(body).strip_suffix(b"# EOF") {
         Some(rest) if rest.is_empty() || rest.ends_with(b"\n") => Ok(rest),
         _ => Err("OpenMetrics response does not end with # EOF".to_owned()),
     }
@@ -133,9 +134,7 @@ fn scan_sample(
         return visitor.sample(ExposedSample { series, value, timestamp_ms: None, exemplars: &[] });
     }
 
-    if rest.ends_with(b"\r") {
-        return Err("line ends with a carriage return; the format requires Unix line endings".to_owned());
-    }
+    let rest = rest.strip_suffix(b"\r").unwrap_or(rest);
     let rest = std::str::from_utf8(rest).map_err(|_| "value is not valid UTF-8".to_owned())?;
     let (rest, exemplar) = match may_have_exemplar.then(|| rest.split_once('#')).flatten() {
         Some((rest, text)) => {

@@ -3,6 +3,7 @@
 use std::fmt::Write;
 
 use tricord_model::METRIC_NAME;
+use tricord_relabel::LabelSet;
 
 use crate::decode::labels::truncate_for_message;
 use crate::decode::text::cursor::{LabelPair, LineCursor, NameKind};
@@ -41,6 +42,16 @@ pub fn parse_series(series: &[u8]) -> Result<Vec<LabelPair<'_>>, String> {
     }
 
     Ok(labels)
+}
+
+/// Rewrites the `le` or `quantile` label of a series as Prometheus 3 writes it.
+pub fn normalize_buckets(labels: &mut LabelSet) {
+    let is_bucket = labels.get(METRIC_NAME).is_some_and(|name| name.ends_with("_bucket"));
+    if let Some(bound) = labels.get_mut(if is_bucket { "le" } else { "quantile" })
+        && let Some(normalized) = normalize_bucket_bound(bound)
+    {
+        *bound = normalized;
+    }
 }
 
 /// Returns Prometheus 3's form of an `le` or `quantile` value, such as `1.0` for `1`. Returns `None` if the

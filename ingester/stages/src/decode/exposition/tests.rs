@@ -92,12 +92,23 @@ fn scans_openmetrics() {
 }
 
 #[test]
+fn accepts_crlf() {
+    for (format, body) in [
+        (Text, "# HELP a one\n# TYPE a gauge\na 1\n\nb{x=\"y\"} 2.5 55\n"),
+        (OpenMetrics, "# TYPE a counter\na_total 1 # {id=\"z\"} 4\n# EOF\n"),
+    ] {
+        let [lf, crlf] = [body.to_owned(), body.replace('\n', "\r\n")]
+            .map(|body| record(body.as_bytes(), format, ExpositionOptions::default()).unwrap());
+        assert_eq!((lf.lines, lf.metadata), (crlf.lines, crlf.metadata));
+    }
+}
+
+#[test]
 fn reports_the_first_error() {
     for (format, body, expected) in [
         (Text, "a 1\nb\nc", "line 2: a value is missing"),
         (Text, "a{x=\"1\n2\"} 1\nb", "line 3: a value is missing"),
         (Text, "a{x=\"1\";y=\"2\"} 1", "expected a comma"),
-        (Text, "a 1\r\n", "carriage return"),
         (Text, "a 1 2 3", "unexpected \"3\""),
         (Text, "a 1 2.5", "not an integer"),
         (Text, "a 1 # {id=\"z\"} 4", "invalid series"),

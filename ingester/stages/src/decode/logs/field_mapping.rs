@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::document::edit_fields;
+use super::document::remove_fields;
 use super::fields::append_key;
 use super::syslog::MAX_FUTURE_NS;
 use super::time::{parse_epoch_timestamp, parse_rfc3339};
@@ -225,8 +225,7 @@ impl FieldMapping {
         if self.ignored.is_empty() || !json.contains('{') {
             return None;
         }
-        let edited = edit_fields(json, outer, &mut |name, _| self.is_ignored(name).then(String::new));
-        edited.is_changed.then_some(edited.text)
+        remove_fields(json, outer, &|name| self.is_ignored(name))
     }
 }
 

@@ -43,6 +43,18 @@ pub struct RecordFields<'a> {
     is_oversized: bool,
     /// Keys passed to [`RecordFields::begin_key`], each with the index of its first pair.
     keys: Vec<(&'a str, usize)>,
+    /// The strings in the buffer that encode bytes.
+    pub(super) base64: Vec<FieldText<'a>>,
+    pub(super) original_keys: Vec<OriginalKey<'a>>,
+}
+
+/// A key that a mask may not recognize in its sanitized form, such as an email address.
+#[derive(Debug)]
+pub(super) struct OriginalKey<'a> {
+    pub(super) key: FieldText<'a>,
+    /// The name that ends with the sanitized key, and the length of the outer name in it.
+    pub(super) name: FieldText<'a>,
+    pub(super) outer_bytes: usize,
 }
 
 impl<'a> RecordFields<'a> {
@@ -53,6 +65,8 @@ impl<'a> RecordFields<'a> {
             pairs: Vec::with_capacity(TYPICAL_FIELDS),
             is_oversized: false,
             keys: Vec::with_capacity(TYPICAL_FIELDS),
+            base64: Vec::new(),
+            original_keys: Vec::new(),
         }
     }
 
@@ -61,6 +75,8 @@ impl<'a> RecordFields<'a> {
         self.buffer.clear();
         self.pairs.clear();
         self.keys.clear();
+        self.base64.clear();
+        self.original_keys.clear();
         self.is_oversized = false;
     }
 
@@ -114,7 +130,7 @@ impl<'a> RecordFields<'a> {
         self.clear();
         let placeholder = (FieldText::Borrowed(""), FieldText::Borrowed(""));
         let pairs = self.pairs.into_iter().map(|_| placeholder).collect();
-        RecordFields { buffer: self.buffer, pairs, is_oversized: false, keys: Vec::new() }
+        RecordFields { buffer: self.buffer, pairs, ..RecordFields::default() }
     }
 
     /// Resolves `text` to a string slice.
@@ -146,35 +162,45 @@ impl<'a> RecordFields<'a> {
         if super::is_valid_label_name(key) {
             FieldText::Borrowed(key)
         } else {
-            self.write_text(|out| push_name(key, out))
+            self.sanitize_name_copied(key)
         }
     }
 
     /// Like [`RecordFields::sanitize_name`], for a key that cannot be borrowed from the body. It is always
     /// sanitized and copied to the buffer.
     pub(crate) fn sanitize_name_copied(&mut self, key: &str) -> FieldText<'a> {
-        self.write_text(|out| push_name(key, out))
+        let start = self.buffer.len();
+        let is_unusual = push_name(key, &mut self.buffer);
+        self.finish_name(start, 0, is_unusual.then_some(key))
     }
 
     /// Returns the flattened name of `key` inside the field `outer`.
     pub(crate) fn nested_name(&mut self, outer: FieldText<'a>, key: &str) -> FieldText<'a> {
-        let bytes = self.get(outer).len() + key.len();
-        if !self.try_reserve(bytes) {
+        let outer_bytes = self.get(outer).len();
+        if !self.try_reserve(outer_bytes + key.len()) {
             return FieldText::Borrowed("");
         }
-        let FieldText::Buffered(from, to) = outer else {
-            let FieldText::Borrowed(outer) = outer else { return outer };
-            return self.write_text(|out| {
-                out.push_str(outer);
-                out.push('_');
-                push_name_segment(key, out);
-            });
-        };
+
         let start = self.buffer.len();
-        self.buffer.extend_from_within(from..to);
+        match outer {
+            FieldText::Borrowed(outer) => self.buffer.push_str(outer),
+            FieldText::Buffered(from, to) => self.buffer.extend_from_within(from..to),
+        }
         self.buffer.push('_');
-        push_name_segment(key, &mut self.buffer);
-        FieldText::Buffered(start, self.buffer.len())
+        let is_unusual = push_name_segment(key, &mut self.buffer);
+        self.finish_name(start, outer_bytes, is_unusual.then_some(key))
+    }
+
+    /// Returns the name from `start` to the end of the buffer, and keeps its `original` key for masks.
+    fn finish_name(&mut self, start: usize, outer_bytes: usize, original: Option<&str>) -> FieldText<'a> {
+        let name = FieldText::Buffered(start, self.buffer.len());
+        if let Some(key) = original
+            && self.try_reserve(key.len() + self.original_keys.len() * size_of::<OriginalKey<'_>>())
+        {
+            let key = self.write_text(|out| out.push_str(key));
+            self.original_keys.push(OriginalKey { key, name, outer_bytes });
+        }
+        name
     }
 
     /// Adds a field, unless its name or value is empty or the memory limit is reached.
@@ -206,7 +232,7 @@ impl<'a> RecordFields<'a> {
 
 /// Appends `key` to the flattened name in `out`, with the same result as [`RecordFields::sanitize_name`] for
 /// a top-level key and [`RecordFields::nested_name`] for a nested key.
-pub(super) fn append_key(key: &str, is_nested: bool, out: &mut String) {
+pub(crate) fn append_key(key: &str, is_nested: bool, out: &mut String) {
     if is_nested {
         out.push('_');
         push_name_segment(key, out);
@@ -217,16 +243,21 @@ pub(super) fn append_key(key: &str, is_nested: bool, out: &mut String) {
     }
 }
 
-/// Appends `key` as a valid label name.
-pub fn push_name(key: &str, out: &mut String) {
+/// Appends `key` as a valid label name. Returns whether it is unusual: it starts with a digit, or has characters other
+/// than ASCII letters, digits, dots and underscores.
+pub fn push_name(key: &str, out: &mut String) -> bool {
     if key.starts_with(|c: char| c.is_ascii_digit()) {
         out.push_str("key_");
     }
-    push_name_segment(key, out);
+    push_name_segment(key, out)
 }
 
-fn push_name_segment(key: &str, out: &mut String) {
-    if key.is_ascii() { push_sanitized(key, out) } else { push_sanitized(&escape_non_latin(key), out) }
+fn push_name_segment(key: &str, out: &mut String) -> bool {
+    if !key.is_ascii() {
+        push_sanitized(&escape_non_latin(key), out);
+        return true;
+    }
+    push_sanitized(key, out) || key.starts_with(|c: char| c.is_ascii_digit())
 }
 
 /// Replaces non-ASCII characters with their code points in each dot-separated segment that has no ASCII
@@ -247,15 +278,19 @@ fn escape_non_latin(key: &str) -> String {
     escaped
 }
 
-fn push_sanitized(key: &str, out: &mut String) {
+/// Returns whether it replaced a character other than a dot.
+fn push_sanitized(key: &str, out: &mut String) -> bool {
+    let mut has_symbol = false;
     let mut follows_underscore = false;
     for c in key.chars() {
         let is_allowed = c.is_ascii_alphanumeric();
         if is_allowed || !follows_underscore {
             out.push(if is_allowed { c } else { '_' });
         }
+        has_symbol |= !is_allowed && !matches!(c, '.' | '_');
         follows_underscore = !is_allowed;
     }
+    has_symbol
 }
 
 #[cfg(test)]

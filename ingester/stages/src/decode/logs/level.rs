@@ -12,7 +12,7 @@ use super::super::json::{JsonReader, JsonToken};
 /// Maximum object nesting depth at which a level key in a JSON line is recognized.
 const MAX_JSON_KEY_DEPTH: u32 = 3;
 /// The level of a record for which none is detected.
-const UNKNOWN_LEVEL: &str = "unknown";
+pub(crate) const UNKNOWN_LEVEL: &str = "unknown";
 
 /// Returns the level that the value of a level key names. Some loggers color it even in JSON output.
 fn level_from_value(value: &str) -> Option<&'static str> {
@@ -61,13 +61,13 @@ pub(crate) fn level_from_fields<'a>(pairs: &[(&'a str, &'a str)]) -> Option<&'a 
 }
 
 /// Returns whether labels or metadata have a level key, whatever its value.
-pub(super) fn has_level_key(pairs: &[(&str, &str)]) -> bool {
+pub(crate) fn has_level_key(pairs: &[(&str, &str)]) -> bool {
     pairs.iter().any(|(name, _)| level::key_rank(name).is_some())
 }
 
 /// Detects the level of a record whose stream labels do not specify one. `has_level_label` is set if they have
 /// a level key with an unknown number.
-pub(super) fn detect_level<'a>(
+pub(crate) fn detect_level<'a>(
     metadata: &[(&'a str, &'a str)],
     line: &str,
     has_level_label: bool,

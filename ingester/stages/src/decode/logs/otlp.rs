@@ -34,6 +34,12 @@ const LABEL_ATTRIBUTES: [&str; 18] = [
     "service_namespace",
 ];
 
+/// Returns whether the resource attribute `key` becomes a stream label.
+pub(crate) fn is_label_attribute(key: &[u8]) -> bool {
+    let sanitized = key.iter().map(|byte| if byte.is_ascii_alphanumeric() { *byte } else { b'_' });
+    LABEL_ATTRIBUTES.iter().any(|name| name.len() == key.len() && name.bytes().eq(sanitized.clone()))
+}
+
 /// Decodes an `ExportLogsServiceRequest`.
 ///
 /// # Errors

@@ -21,6 +21,11 @@ const MONTHS: [&str; 12] =
     ["Jan", "Feb", "Mar", "Apr", "May", "Jun", "Jul", "Aug", "Sep", "Oct", "Nov", "Dec"];
 /// How far a timestamp may be ahead of the arrival time. Data nodes reject later timestamps.
 pub(super) const MAX_FUTURE_NS: i64 = 10 * 60 * 1_000_000_000;
+/// The UTC offsets in use that are not whole hours, in minutes.
+const FRACTIONAL_ZONES_MINUTES: [i64; 13] =
+    [-570, -210, -150, 210, 270, 330, 345, 390, 525, 570, 630, 765, 825];
+/// How far delays and clock drift may move a timestamp from the local time of a zone.
+const ZONE_TOLERANCE_SECONDS: u64 = 5 * 60;
 const MAX_TAG_BYTES: usize = 64;
 /// Limit for a tag that is followed by a process ID. Docker can put a full image reference there.
 const MAX_TAG_WITH_PID_BYTES: usize = 255;
@@ -67,8 +72,8 @@ impl SyslogDecoder {
         Self { accepted_ms: Some(accepted_ms), ..Self::default() }
     }
 
-    /// Decodes a message. Syslog cannot report an error to the client, so a timestamp too far in the future
-    /// is replaced with the arrival time and kept in the `original_timestamp` field.
+    /// Decodes a message. Syslog cannot report an error to the client, so a timestamp that is too far in the future
+    /// or in an unexpected time zone is replaced with the arrival time and kept in the `original_timestamp` field.
     ///
     /// # Errors
     /// [`Error::TooLarge`] if the budget is exhausted.
@@ -84,7 +89,8 @@ impl SyslogDecoder {
             .unwrap_or_else(|| parse_rfc3164(rest, context.offset_seconds, collector.now_ns));
 
         let mut time_ns = parsed.time_ns.unwrap_or(collector.now_ns);
-        if time_ns > collector.now_ns.saturating_add(MAX_FUTURE_NS) {
+        let ahead_ns = time_ns.saturating_sub(collector.now_ns);
+        if ahead_ns > MAX_FUTURE_NS || is_in_other_zone(parsed.timestamp, ahead_ns, context.offset_seconds) {
             time_ns = collector.now_ns;
         }
         if let Some(accepted_ms) = &self.accepted_ms {
@@ -120,6 +126,22 @@ impl SyslogDecoder {
         self.field_buffer = fields.recycle();
         Ok(())
     }
+}
+
+/// Returns whether `timestamp` has no time zone, and is the current time of another zone than the one assumed when
+/// parsing it. `ahead_ns` is the parsed time minus the arrival time.
+fn is_in_other_zone(timestamp: &str, ahead_ns: i64, offset_seconds: i64) -> bool {
+    let ahead_seconds = ahead_ns / 1_000_000_000;
+    if ahead_seconds.unsigned_abs() <= ZONE_TOLERANCE_SECONDS {
+        return false;
+    }
+
+    let is_bsd = timestamp.starts_with(char::is_alphabetic);
+    let has_zone = timestamp.split_once(':').is_some_and(|(_, rest)| rest.contains(['Z', 'z', '+', '-']));
+    let zone_seconds = ahead_seconds + if is_bsd { offset_seconds } else { 0 };
+
+    let mut zones_minutes = (-12..=14_i64).map(|hours| hours * 60).chain(FRACTIONAL_ZONES_MINUTES);
+    !has_zone && zones_minutes.any(|minutes| zone_seconds.abs_diff(minutes * 60) <= ZONE_TOLERANCE_SECONDS)
 }
 
 /// Splits off a leading priority such as `<13>`, or returns the default priority.

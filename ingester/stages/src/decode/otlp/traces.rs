@@ -8,7 +8,7 @@ use tricord_otlp::canonicalize;
 use tricord_otlp::schema::{MessageSchema, RESOURCE, SCOPE, SPAN};
 
 use super::super::deepflow::DeepFlowRewriter;
-use super::super::{DecodeBudget, DecodedRequest};
+use super::super::{DecodeBudget, DecodedRequest, jaeger_sampler};
 use super::OtlpSignal;
 use crate::error::Error;
 
@@ -167,7 +167,7 @@ fn decode_scope_spans(
                 span = rewriter.rewrite_span(&span, budget)?;
             }
 
-            match decode_span(span, &context)? {
+            match decode_span(span, &context, budget)? {
                 Ok(record) => decoded.batch.spans.push(record),
                 Err(reason) => {
                     decoded.rejected.spans += 1;
@@ -180,12 +180,17 @@ fn decode_scope_spans(
 }
 
 /// Decodes a span. The inner error is a rejection reason.
-fn decode_span(span: Bytes, context: &ScopeContext) -> Result<Result<SpanRecord, String>, WireError> {
+fn decode_span(
+    span: Bytes,
+    context: &ScopeContext,
+    budget: &mut DecodeBudget,
+) -> Result<Result<SpanRecord, String>, Error> {
     let mut trace_id: &[u8] = &[];
     let mut span_id: &[u8] = &[];
     let mut name = "";
     let mut start_ns = 0;
     let mut end_ns = 0;
+    let mut has_sampler = false;
     let mut message = ProtoFields(&span);
     while let Some((number, field)) = message.try_next()? {
         match number {
@@ -194,6 +199,7 @@ fn decode_span(span: Bytes, context: &ScopeContext) -> Result<Result<SpanRecord,
             5 => name = field.try_str(number)?,
             7 => start_ns = field.try_fixed64(number)?,
             8 => end_ns = field.try_fixed64(number)?,
+            9 => has_sampler |= jaeger_sampler::is_rate_attribute(field.bytes()),
             _ => {}
         }
     }
@@ -208,6 +214,9 @@ fn decode_span(span: Bytes, context: &ScopeContext) -> Result<Result<SpanRecord,
     let Some(span_id) = parse_id::<8>(span_id) else {
         return Ok(Err(invalid_id("span", 8)));
     };
+
+    let span =
+        if has_sampler { jaeger_sampler::record_rate(span, &TraceId(trace_id), budget)? } else { span };
 
     let ScopeContext { resource, resource_schema_url, scope, scope_schema_url } = context.clone();
     Ok(Ok(SpanRecord {

@@ -7,14 +7,16 @@
 use foldhash::HashMap;
 use tricord_model::Labels;
 use tricord_profile::{
-    Frame, FrameId, MAX_SYMBOL_BYTES, Profile, ProfileChunk, ProfileHeader, ProfileType, SpanRef, StackId,
-    SymbolInterner,
+    Frame, FrameId, MAX_SYMBOL_BYTES, Profile, ProfileChunk, ProfileHeader, ProfileType, SAMPLE_LABELS_LABEL,
+    SpanRef, StackId, SymbolInterner,
 };
 
 use super::labels::{check_label_count, encoded_bytes, find_span, is_id_label, merge_labels};
 use super::{ProfileLimits, ProfileUpload};
 use crate::error::Error;
 
+/// The label with which Pyroscope's SDKs distinguish senders that have no tags.
+const SESSION_LABEL: &str = "__session_id__";
 const MAX_SAMPLE_TYPES: usize = 32;
 /// Maximum size of the result. The estimate is an upper bound for the encoded size, so an upload always fits
 /// into one chunk.
@@ -38,6 +40,8 @@ type ProfileSamples = Vec<(StackId, Option<SpanRef>, u64)>;
 pub struct DecodedProfile {
     /// The upload, with normalized labels.
     upload: ProfileUpload,
+    /// The value of [`SESSION_LABEL`].
+    session_id: Option<String>,
     /// The span that the upload's own labels identify. It applies to samples without a span.
     default_span: Option<SpanRef>,
     limits: ProfileLimits,
@@ -62,11 +66,13 @@ impl DecodedProfile {
     #[must_use]
     pub fn new(upload: ProfileUpload, limits: ProfileLimits) -> Self {
         let labels = merge_labels(&Labels::empty(), upload.labels.iter());
+        let session_id = upload.labels.get(SESSION_LABEL).map(str::to_owned);
         let default_span = find_span(upload.labels.iter());
         let work_bytes = encoded_bytes(&upload.labels);
 
         Self {
             upload: ProfileUpload { labels, ..upload },
+            session_id,
             default_span,
             limits,
             interner: SymbolInterner::default(),
@@ -116,7 +122,7 @@ impl DecodedProfile {
             return Ok(index);
         }
         check_type_count(self.types.len() + 1)?;
-        let bytes = header_bytes(&profile_type, &self.upload.labels);
+        let bytes = self.header_bytes(&profile_type, &self.upload.labels);
         self.charge(bytes, bytes)?;
         self.types.push(profile_type);
         Ok(self.types.len() - 1)
@@ -177,7 +183,7 @@ impl DecodedProfile {
         }
 
         let header = match previous_len {
-            0 => header_bytes(&self.types[type_index], &self.label_sets[label_set]),
+            0 => self.header_bytes(&self.types[type_index], &self.label_sets[label_set]),
             _ => 0,
         };
         self.charge(header + ROW_BYTES, 0)
@@ -222,14 +228,39 @@ impl DecodedProfile {
         Ok(index)
     }
 
+    /// Returns the labels of the profile for a type and a label set. Levels are averaged per sender, so they
+    /// also record its session, and which labels are not the sender's.
+    fn series_labels(&self, profile_type: &ProfileType, labels: &Labels) -> Labels {
+        let series = profile_type.series_labels(labels);
+        if !profile_type.is_level() {
+            return series;
+        }
+
+        let names = labels.iter().map(|(name, _)| name);
+        let sample_names: Vec<&str> = names.filter(|name| self.upload.labels.get(name).is_none()).collect();
+        let mut builder = series.to_builder();
+        if !sample_names.is_empty() {
+            builder.set(SAMPLE_LABELS_LABEL, &sample_names.join(","));
+        }
+        if let Some(session_id) = &self.session_id {
+            builder.set(SESSION_LABEL, session_id);
+        }
+        builder.finish()
+    }
+
+    fn header_bytes(&self, profile_type: &ProfileType, labels: &Labels) -> usize {
+        HEADER_BYTES + encoded_bytes(&self.series_labels(profile_type, labels))
+    }
+
     /// Returns the profiles of the upload, sorted by their labels.
     #[must_use]
-    pub fn finish(self) -> ProfileChunk {
-        let Self { upload, interner, types, label_sets, values, .. } = self;
+    pub fn finish(mut self) -> ProfileChunk {
+        let values = std::mem::take(&mut self.values);
+        let Self { upload, types, label_sets, .. } = &self;
         let build = |profile_type: &ProfileType, labels: &Labels, samples: ProfileSamples| {
             let header = ProfileHeader {
                 time_ms: upload.time_ms,
-                labels: profile_type.series_labels(labels),
+                labels: self.series_labels(profile_type, labels),
                 id: upload.id,
                 duration_ns: upload.duration_ns,
                 total: 0,
@@ -250,7 +281,7 @@ impl DecodedProfile {
         }
 
         profiles.sort_unstable_by(|a, b| a.header.labels.cmp(&b.header.labels));
-        ProfileChunk { symbols: interner.into_symbols(), profiles }
+        ProfileChunk { symbols: self.interner.into_symbols(), profiles }
     }
 }
 
@@ -260,8 +291,4 @@ pub(super) fn check_type_count(count: usize) -> Result<(), Error> {
         return Err(Error::TooLarge(format!("profile exceeds the limit of {MAX_SAMPLE_TYPES} sample types")));
     }
     Ok(())
-}
-
-fn header_bytes(profile_type: &ProfileType, labels: &Labels) -> usize {
-    HEADER_BYTES + 2 * profile_type.as_str().len() + encoded_bytes(labels)
 }

@@ -98,11 +98,11 @@ pub enum ProfileFormat {
     Pprof,
     /// A Java Flight Recorder recording.
     Jfr,
-    /// Lines of a stack and its count, with the type that the name's suffix selects.
+    /// Lines of a stack and its count, with the type that the name's suffix or the units select.
     Folded(ProfileType),
     /// Like [`ProfileFormat::Folded`], but each line is one sample and has no count.
     Lines(ProfileType),
-    /// A speedscope file, with the type that the name's suffix selects if it has one.
+    /// A speedscope file, with the type that the name's suffix or the units select, if any.
     Speedscope(Option<ProfileType>),
 }
 
@@ -118,18 +118,19 @@ pub fn parse_query(
 ) -> Result<(ProfileFormat, UploadParams), Error> {
     let get = |name: &str| pairs.iter().find(|(key, _)| key == name).map_or("", |(_, value)| value.trim());
     let (application, mut labels) = parse_name(get("name"))?;
-    let (text_service, text_type) = split_type_suffix(application);
+    let (text_service, named_type) = split_type_suffix(application);
+    let units = get("units");
+    let text_type = || apply_units(named_type.clone(), units, get("aggregationType") == "average");
 
     let (format, service) = match get("format") {
         "" if is_multipart => (ProfileFormat::Pprof, application),
         "pprof" => (ProfileFormat::Pprof, application),
         "jfr" => (ProfileFormat::Jfr, application),
-        "" | "folded" | "collapsed" => (ProfileFormat::Folded(text_type), text_service),
-        "lines" => (ProfileFormat::Lines(text_type), text_service),
-        "speedscope" => {
-            let has_suffix = text_service != application;
-            (ProfileFormat::Speedscope(has_suffix.then_some(text_type)), text_service)
+        "" | "folded" | "collapsed" => {
+            (ProfileFormat::Folded(text_type()?.unwrap_or_else(ProfileType::cpu)), text_service)
         }
+        "lines" => (ProfileFormat::Lines(text_type()?.unwrap_or_else(ProfileType::cpu)), text_service),
+        "speedscope" => (ProfileFormat::Speedscope(text_type()?), text_service),
         other => {
             return Err(Error::Unsupported(format!(
                 "unsupported profile format {:?}; use pprof, jfr, speedscope, folded or lines",
@@ -152,6 +153,8 @@ pub fn parse_query(
         Err(_) if format == ProfileFormat::Pprof => DEFAULT_SAMPLE_RATE_HZ,
         result => result?,
     };
+    let is_text = !matches!(format, ProfileFormat::Pprof | ProfileFormat::Jfr);
+    let sample_rate_hz = units_per_second(units).filter(|_| is_text).unwrap_or(sample_rate_hz);
     let from_ns = parse_time("from", get("from"))?;
     let until_ns = parse_time("until", get("until"))?;
     Ok((format, UploadParams { from_ns, until_ns, sample_rate_hz, ..UploadParams::new(labels, arrival_ns) }))
@@ -176,12 +179,16 @@ fn parse_name(name: &str) -> Result<(&str, LabelPairs<'_>), Error> {
 }
 
 /// Splits the application name of a text upload into the service and the type that its suffix selects. An
-/// unknown suffix is part of the service, and the type is then CPU time.
-fn split_type_suffix(application: &str) -> (&str, ProfileType) {
-    const CONTENTIONS: (&str, &str) = ("contentions", "count");
+/// unknown suffix is part of the service.
+fn split_type_suffix(application: &str) -> (&str, Option<ProfileType>) {
     let (service, suffix) = application.rsplit_once('.').unwrap_or((application, ""));
+    suffix_type(suffix).map_or((application, None), |profile_type| (service, Some(profile_type)))
+}
+
+fn suffix_type(suffix: &str) -> Option<ProfileType> {
+    const CONTENTIONS: (&str, &str) = ("contentions", "count");
     let (name, sample_type, period_type) = match suffix {
-        "cpu" | "itimer" => return (service, ProfileType::cpu()),
+        "cpu" | "itimer" => return Some(ProfileType::cpu()),
         "wall" => ("wall", ("wall", "nanoseconds"), ("wall", "nanoseconds")),
         "alloc_objects" | "inuse_objects" => ("memory", (suffix, "count"), ("space", "bytes")),
         "alloc_space" | "inuse_space" => ("memory", (suffix, "bytes"), ("space", "bytes")),
@@ -190,9 +197,57 @@ fn split_type_suffix(application: &str) -> (&str, ProfileType) {
         "mutex_duration" => ("mutex", ("delay", "nanoseconds"), CONTENTIONS),
         "block_count" => ("block", CONTENTIONS, CONTENTIONS),
         "block_duration" => ("block", ("delay", "nanoseconds"), CONTENTIONS),
-        _ => return (application, ProfileType::cpu()),
+        _ => return None,
     };
-    (service, ProfileType::derive(name, sample_type, period_type, false))
+    Some(ProfileType::derive(name, sample_type, period_type, false))
+}
+
+/// Returns the type of a text upload: the type that its name selects, or else the type that `units` implies.
+/// `is_average` is whether the client declares its values as levels.
+fn apply_units(
+    named: Option<ProfileType>,
+    units: &str,
+    is_average: bool,
+) -> Result<Option<ProfileType>, Error> {
+    let invalid =
+        |reason: &str| Error::Invalid(format!("invalid units {:?}; {reason}", truncate_for_message(units)));
+    let suffix = match units {
+        // Clients send these for every type.
+        "" | "samples" | "count" => return Ok(named),
+        "bytes" if is_average => "inuse_space",
+        "bytes" => "alloc_space",
+        "objects" if is_average => "inuse_objects",
+        "objects" => "alloc_objects",
+        "goroutines" => "goroutines",
+        "lock_samples" => "mutex_count",
+        "lock_nanoseconds" => "mutex_duration",
+        _ if units_per_second(units).is_some() => "cpu",
+        _ => {
+            return Err(invalid(
+                "use samples, bytes, objects, goroutines or a unit of time such as nanoseconds",
+            ));
+        }
+    };
+
+    let implied = suffix_type(suffix);
+    let Some(named) = named else { return Ok(implied) };
+    // Only CPU and wall time are converted to nanoseconds.
+    let is_convertible = suffix != "cpu" || units == "nanoseconds" || named.sample_type() != "delay";
+    if !is_convertible || implied.is_some_and(|implied| implied.unit() != named.unit()) {
+        return Err(invalid(&format!("the suffix of the name selects the type {named}")));
+    }
+    Ok(Some(named))
+}
+
+/// Returns the sampling frequency at which one sample equals a unit of time.
+fn units_per_second(units: &str) -> Option<u32> {
+    match units {
+        "nanoseconds" | "lock_nanoseconds" => Some(1_000_000_000),
+        "microseconds" => Some(1_000_000),
+        "milliseconds" => Some(1000),
+        "seconds" => Some(1),
+        _ => None,
+    }
 }
 
 fn parse_sample_rate(text: &str) -> Result<u32, Error> {

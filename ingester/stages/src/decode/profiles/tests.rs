@@ -263,6 +263,29 @@ fn query_selects_service_type_and_time() {
 }
 
 #[test]
+fn units_select_the_type_and_scale_of_folded_stacks() {
+    for (parameters, sample_type, total) in [
+        ("name=a&units=samples", "cpu", 30_000_000),
+        ("name=a&units=bytes", "alloc_space", 3),
+        ("name=a&units=bytes&aggregationType=average", "inuse_space", 3),
+        ("name=a.inuse_space&units=bytes", "inuse_space", 3),
+        ("name=a.block_duration&units=lock_nanoseconds", "delay", 3),
+        ("name=a.wall&units=microseconds&sampleRate=100", "wall", 3000),
+    ] {
+        let (ProfileFormat::Folded(id), params) = query(parameters).unwrap() else { panic!("{parameters}") };
+        assert_eq!(id.sample_type(), sample_type, "{parameters}");
+        let chunk = folded::decode(b"main 3", id, true, &params, ProfileLimits::default()).unwrap().finish();
+        assert_eq!(chunk.profiles[0].header.total, total, "{parameters}");
+    }
+
+    for parameters in ["name=a.cpu&units=bytes", "name=a.mutex_duration&units=seconds", "name=a&units=joules"]
+    {
+        check_error(query(parameters), "invalid", "invalid units");
+    }
+    assert!(query("name=a&format=pprof&units=joules").is_ok());
+}
+
+#[test]
 fn only_a_retry_has_the_same_id() {
     let id = |text: &str, content: &[u8], arrival_ns: i64| {
         UploadParams { arrival_ns, ..query(text).unwrap().1 }.to_upload(&[content], 0, 0).id

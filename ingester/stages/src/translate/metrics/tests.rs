@@ -1,6 +1,6 @@
 //! Translation tests. Inputs are OTLP JSON, and the expected series are formatted as text.
 
-use tricord_model::Labels;
+use tricord_model::{Labels, SampleValue, SeriesBatch};
 
 use super::super::TranslationStrategy;
 use super::*;

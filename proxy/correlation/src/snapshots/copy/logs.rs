@@ -25,6 +25,7 @@ pub(super) async fn copy(job: &CopyJob<'_>, selection: &DataSelection) -> Result
             limit: MAX_PAGE_LINES,
             forward: true,
             cursor: Some(LogCursor { time_ns: start_ns, stream: 0, preceding_lines: 0 }),
+            arrived: None,
         };
         copy_pages(job, query).await?;
     }

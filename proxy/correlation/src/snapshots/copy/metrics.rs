@@ -20,6 +20,8 @@ const TARGET_SLICE_SAMPLES: i64 = 500_000;
 const SAMPLE_BYTES: u64 = 16;
 /// The estimated size of a native histogram.
 const HISTOGRAM_BYTES: u64 = 512;
+const DOWNSAMPLED_WARNING: &str =
+    "only the kept samples of downsampled series were copied, so sums, counts and rates are approximate";
 
 /// The data of one time slice.
 struct SeriesSlice {
@@ -55,6 +57,10 @@ async fn read_slice(job: &CopyJob<'_>, query: LabelQuery) -> Result<SeriesSlice,
     exemplars.resources.release_permit();
     let mut reader = SeriesReader::start(job.engine, job.source.clone().into()).await?;
     let (samples, memory) = reader.read(job.engine, query, false).await?;
+    if samples.iter().any(|(_, points)| points.downsampling.is_some()) {
+        job.warn(DOWNSAMPLED_WARNING.to_owned());
+    }
+
     let mut series: BTreeMap<Labels, (SeriesPoints, Vec<Exemplar>)> =
         samples.into_iter().map(|(labels, points)| (labels, (points, Vec::new()))).collect();
     for (labels, exemplars) in exemplars.value {

@@ -108,7 +108,7 @@ async fn list_traces(
     let counts = executor.evaluate_metrics(series, grid, Some(0), true).await?.items;
     if executor.extrapolation_notice().is_some() {
         job.warn(
-            "sampling has already dropped traces in the time range; TraceQL metrics of the snapshot count only \
+            "sampling may already have dropped traces in the time range; TraceQL metrics of the snapshot count only \
              the remaining traces"
                 .to_owned(),
         );

@@ -64,14 +64,15 @@ fn tenant_label_becomes_a_stream_label() {
 
 #[test]
 fn merges_trace_found_in_two_tenants() {
-    let trace = |id: u8, start_ns, duration_ns, root: &str| TraceSummary {
+    let span = |start_ns: u64| MatchedSpan { start_ns, ..MatchedSpan::default() };
+    let trace = |id: u8, start_ns: u64, duration_ns, root: &str| TraceSummary {
         trace_id: [id; 16],
         start_ns,
         duration_ns,
         root_name: root.to_owned(),
         spans: 2,
         services: vec![("web".to_owned(), 2, 1)],
-        sets: vec![SpanSet { spans: vec![Default::default(); 2], total: 2, attributes: vec![] }],
+        sets: vec![SpanSet { spans: vec![span(start_ns), span(start_ns + 1)], total: 2, attributes: vec![] }],
         ..TraceSummary::default()
     };
     let partial = |traces| Partial::new(PartialBody::Traces(traces));
@@ -89,4 +90,9 @@ fn merges_trace_found_in_two_tenants() {
     assert_eq!((joined.start_ns, joined.duration_ns, joined.spans), (8, 7, 4));
     assert_eq!((joined.root_name.as_str(), &joined.services[..]), ("go", &[("web".to_owned(), 4, 2)][..]));
     assert_eq!((joined.sets.len(), joined.sets[0].spans.len(), joined.sets[0].total), (1, 3, 4));
+
+    let original = trace(1, 10, 5, "");
+    let mut copies = [partial(vec![original.clone()]), partial(vec![original.clone()])];
+    join_traces(&mut copies, 3);
+    assert!(matches!(&copies[0].body, PartialBody::Traces(traces) if *traces == [original]));
 }

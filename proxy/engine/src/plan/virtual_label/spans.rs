@@ -32,7 +32,9 @@ pub fn needs_whole_traces(body: &FragmentBody) -> bool {
         Ok(Body::Spans(stages)) => !are_span_local(&stages),
         Ok(Body::Series(series)) => series.metrics().iter().any(|metric| {
             let is_local = |attribute: &Attribute| is_span_local(&Expr::Attribute(attribute.clone()));
-            !are_span_local(&metric.spans) || !metric.by.iter().all(is_local)
+            // A comparison counts the root's name and service.
+            let is_comparison = matches!(metric.function, MetricFunction::Compare(_));
+            is_comparison || !are_span_local(&metric.spans) || !metric.by.iter().all(is_local)
         }),
         Err(_) => false,
     }
@@ -89,10 +91,11 @@ pub(super) fn rewrite_search(
 ) -> Result<Option<SourceFragment>, Error> {
     // Matching spans are returned with the attributes that the query refers to.
     let is_mentioned = query.query.contains(source.label.name);
-    let labeling = if is_mentioned { Labeling::LabelSets } else { Labeling::Unchanged };
-    if rewrite_text(source, &mut query.query)?.is_none() {
-        return Ok(None);
-    }
+    let labeling = match rewrite_text(source, &mut query.query)? {
+        None => return Ok(None),
+        Some(Labeling::Unchanged) if is_mentioned => Labeling::LabelSets,
+        Some(labeling) => labeling,
+    };
     Ok(labeled(FragmentBody::Traceql(query), labeling))
 }
 
@@ -123,17 +126,23 @@ pub(super) fn rewrite_values(
     Ok(labeled(FragmentBody::TraceqlValues(query), labeling))
 }
 
-/// Rewrites a search or a query with one metrics function. Returns how its series are labeled, or `None` if
+/// Rewrites a search or a query with one metrics function. Returns how its groups are labeled, or `None` if
 /// no span of the source can match.
 fn rewrite_text(source: &LabeledSource, text: &mut String) -> Result<Option<Labeling>, Error> {
     let mut labeling = Labeling::Unchanged;
-    if !text.contains(source.label.name) {
+    if !text.contains(source.label.name) && !text.contains("compare(") {
         return Ok(Some(labeling));
     }
 
     let mut query = parse(text).map_err(invalid_fragment)?;
     let stages = match &mut query.body {
-        Body::Spans(stages) => stages,
+        Body::Spans(stages) => {
+            let groups = find_label_groups(source, stages);
+            if !groups.is_empty() {
+                labeling = Labeling::SpansetGroups(groups);
+            }
+            stages
+        }
         Body::Series(Series::Of(metric)) => {
             let positions: Vec<bool> =
                 metric.by.iter().map(|attribute| is_label(source, attribute)).collect();
@@ -143,6 +152,7 @@ fn rewrite_text(source: &LabeledSource, text: &mut String) -> Result<Option<Labe
             }
             if let MetricFunction::Compare(compare) = &mut metric.function {
                 substitute(source, &mut compare.selection);
+                labeling = Labeling::Comparison;
             }
             &mut metric.spans
         }
@@ -152,6 +162,22 @@ fn rewrite_text(source: &LabeledSource, text: &mut String) -> Result<Option<Labe
     let may_match = rewrite_stages(source, stages);
     *text = query.to_string();
     Ok(may_match.then_some(labeling))
+}
+
+/// Returns the position and name of each spanset attribute that results from grouping by the label.
+fn find_label_groups(source: &LabeledSource, stages: &[Stage]) -> Vec<(usize, String)> {
+    // `coalesce()` removes the attributes of the stages before it.
+    let first = stages.iter().rposition(|stage| matches!(stage, Stage::Coalesce)).unwrap_or(0);
+    let with_attribute =
+        stages[first..].iter().filter(|stage| matches!(stage, Stage::Aggregate(_) | Stage::Group(_)));
+
+    let groups = with_attribute.enumerate().filter_map(|(position, stage)| match stage {
+        Stage::Group(expr @ Expr::Attribute(attribute)) if is_label(source, attribute) => {
+            Some((position, format!("by({expr})")))
+        }
+        _ => None,
+    });
+    groups.collect()
 }
 
 /// Returns whether the rewritten stages can match any span.

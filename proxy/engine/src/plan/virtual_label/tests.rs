@@ -57,8 +57,15 @@ fn drops_selectors_that_exclude_the_tenant() {
 
 /// Returns the log query as rewritten for the tenant, or `None` if it excludes the tenant.
 fn rewritten_log_query(query: &str) -> Option<String> {
-    let query =
-        LogLinesQuery { query: query.into(), start_ns: 0, end_ns: 1, limit: 1, forward: true, cursor: None };
+    let query = LogLinesQuery {
+        query: query.into(),
+        start_ns: 0,
+        end_ns: 1,
+        limit: 1,
+        forward: true,
+        cursor: None,
+        arrived: None,
+    };
     match rewrite_fragment(&tenant(), FragmentBody::LogLines(query)).unwrap()?.body {
         FragmentBody::LogLines(query) => Some(query.query),
         body => panic!("{body:?}"),
@@ -166,6 +173,13 @@ fn removes_cluster_from_traceql_grouping() {
     let fragment = rewrite_fragment(&cluster(), series("{} | rate() by(resource.__cluster__, name)"));
     let expected = labeled(series("{} | rate() by(name)"), Labeling::SpanGroups(vec![true, false]));
     assert_eq!(fragment.unwrap(), expected);
+}
+
+#[test]
+fn finds_cluster_among_spanset_attributes() {
+    let query = "{} | by(kind) | coalesce() | by(name) | select(status) | by(.__cluster__) | count() > 1";
+    let fragment = rewrite_fragment(&cluster(), search(query)).unwrap().unwrap();
+    assert_eq!(fragment.labeling, Labeling::SpansetGroups(vec![(1, "by(.__cluster__)".to_owned())]));
 }
 
 #[test]

@@ -32,23 +32,27 @@ pub struct MetricHints {
     is_weighted: bool,
     /// Whether histograms and quantiles use 16 buckets per doubling.
     is_precise: bool,
+    /// Whether spans are counted in the step in which they end.
+    is_by_end: bool,
 }
 
 impl MetricHints {
     /// Reads the hints of a query.
     #[must_use]
     pub fn from_query(query: &Query) -> Self {
-        Self { is_weighted: query.is_weighed(), is_precise: query.is_precise() }
+        Self { is_weighted: query.is_weighed(), is_precise: query.is_precise(), is_by_end: query.is_by_end() }
     }
 
     /// Returns the text to append to a metrics function.
-    fn clause(self) -> &'static str {
-        match (self.is_weighted, self.is_precise) {
-            (true, false) => "",
-            (true, true) => " with(precise=true)",
-            (false, false) => " with(extrapolate=false)",
-            (false, true) => " with(extrapolate=false, precise=true)",
-        }
+    fn clause(self) -> String {
+        let hints = [
+            (!self.is_weighted, "extrapolate=false"),
+            (self.is_precise, "precise=true"),
+            (self.is_by_end, "by_end=true"),
+        ];
+        let hints: Vec<&str> =
+            hints.into_iter().filter_map(|(is_set, hint)| is_set.then_some(hint)).collect();
+        if hints.is_empty() { String::new() } else { format!(" with({})", hints.join(", ")) }
     }
 }
 
@@ -72,8 +76,8 @@ impl TraceQueryExecutor<'_> {
         exemplars: Option<u32>,
         is_weighted: bool,
     ) -> Result<PartialList<TimeSeries>, Error> {
-        self.evaluate_with_hints(series, grid, exemplars, MetricHints { is_weighted, is_precise: false })
-            .await
+        let hints = MetricHints { is_weighted, is_precise: false, is_by_end: false };
+        self.evaluate_with_hints(series, grid, exemplars, hints).await
     }
 
     /// Evaluates a metric query.
@@ -149,6 +153,7 @@ impl TraceQueryExecutor<'_> {
             && SpanAggregator::new(metric, grid, 0)
                 .with_sampling_weights(hints.is_weighted)
                 .with_precise_buckets(hints.is_precise)
+                .with_end_times(hints.is_by_end)
                 .rollup_requirements()
                 .is_some();
         let exemplar_query = has_separate_exemplars.then(|| query.clone());
@@ -237,7 +242,7 @@ impl TraceQueryExecutor<'_> {
     ) -> Result<(PartialSeries, Vec<MissingShard>), Error> {
         let body = FragmentBody::TraceqlSeries(query);
         let scattered = self.session.run(ShardSelection::All, ReplicaSelection::Even, body).await?;
-        if scattered.calls.iter().any(|call| call.stats.weighted_spans > 0) {
+        if scattered.calls.iter().any(|call| call.stats.is_sampled_out || call.stats.weighted_spans > 0) {
             self.is_estimated.store(true, Ordering::Relaxed);
         }
         self.recorder.lock().add(subplan, scattered.calls);

@@ -18,14 +18,15 @@ use tricord_api::Opaque;
 use tricord_api::types::logs::LogTailParams;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::resources::QueryResources;
-use tricord_runtime::Shutdown;
 
+use super::checkpoint::TailCheckpoint;
 use super::poller::TailPoller;
 use super::{POLL_INTERVAL, WRITE_TIMEOUT};
-use crate::api::loki::cursor::{format_cursor, parse_cursor};
+use crate::api::loki::cursor::format_cursor;
 use crate::api::loki::render::{export_lines, format_timestamp};
 use crate::api::typed_handler::{ApiCall, ApiResult, TypedReply};
 use crate::panics::guard_task;
+use crate::state::Proxy;
 
 /// Maximum duration of a response.
 const MAX_DURATION_MS: i64 = 300_000;
@@ -58,24 +59,41 @@ impl AsRef<[u8]> for ReservedChunk {
 pub(in crate::api) async fn tail_over_http(call: ApiCall, params: LogTailParams) -> ApiResult<Opaque> {
     let ApiCall { proxy, context, .. } = call;
     let duration = response_duration(&params)?;
-    let checkpoint = match params.resume.as_str() {
-        "" => None,
-        text => Some(parse_cursor(text).ok_or_else(|| {
-            let reason =
-                format!("{text:?} is not a valid checkpoint: use the resume field of an earlier tail");
-            Error::invalid_parameter("resume", reason)
-        })?),
-    };
+    let checkpoint = parse_checkpoint(&proxy, &params.resume)?;
     let mut poller = TailPoller::new(&proxy, context)?;
     if let Some(checkpoint) = checkpoint {
         poller.resume_from(checkpoint);
     }
     let (sender, receiver) = mpsc::channel(1);
-    let task = run(poller, sender, duration, proxy.shutdown().clone());
+    let task = run(proxy.clone(), poller, sender, duration);
     tokio::spawn(guard_task(task, proxy.metrics().panics.clone()));
     Ok(TypedReply::from_response(
         (RESPONSE_HEADERS, Body::from_stream(with_heartbeats(receiver))).into_response(),
     ))
+}
+
+fn parse_checkpoint(proxy: &Proxy, text: &str) -> Result<Option<TailCheckpoint>, Error> {
+    if text.is_empty() {
+        return Ok(None);
+    }
+    // The shard map has the key.
+    proxy.ready().map_err(|reason| Error::Unavailable(format!("waiting for {reason}")))?;
+
+    let checkpoint = TailCheckpoint::parse(text, &proxy.scatter().cluster().map().cluster_id);
+    checkpoint.map(Some).ok_or_else(|| {
+        let reason = format!("{text:?} is not a valid checkpoint: use the resume field of an earlier tail");
+        Error::invalid_parameter("resume", reason)
+    })
+}
+
+/// Returns only the cursor during an upgrade, because the client may reconnect to a proxy that rejects anything else.
+fn format_checkpoint(proxy: &Proxy, checkpoint: &TailCheckpoint) -> String {
+    let map = proxy.scatter().cluster().map();
+    let mut proxies = map.nodes.iter().filter(|node| node.alive && node.role.as_str() == "proxy");
+    match proxies.all(|node| node.version == env!("CARGO_PKG_VERSION")) {
+        true => checkpoint.format(&map.cluster_id),
+        false => format_cursor(checkpoint.cursor),
+    }
 }
 
 fn response_duration(params: &LogTailParams) -> Result<Duration, Error> {
@@ -97,21 +115,25 @@ fn with_heartbeats(receiver: mpsc::Receiver<Bytes>) -> impl Stream<Item = Result
 }
 
 /// Sends lines until the tail ends, and then the reason. Ending cancels a running poll.
-async fn run(poller: TailPoller, sender: mpsc::Sender<Bytes>, duration: Duration, shutdown: Shutdown) {
+async fn run(proxy: Proxy, poller: TailPoller, sender: mpsc::Sender<Bytes>, duration: Duration) {
     let end = tokio::select! {
-        result = send_lines(poller, &sender) => match result {
+        result = send_lines(&proxy, poller, &sender) => match result {
             Ok(()) => return,
             Err(error) => json!({ "end": "error", "error": error.to_string() }),
         },
         () = sleep(duration) => json!({ "end": "duration" }),
-        () = shutdown.cancelled() => json!({ "end": "shutdown" }),
+        () = proxy.shutdown().cancelled() => json!({ "end": "shutdown" }),
         () = sender.closed() => return,
     };
     send(&sender, Vec::new(), end, QueryResources::default()).await;
 }
 
 /// Polls and sends lines until the client stops reading, or a poll fails permanently.
-async fn send_lines(mut poller: TailPoller, sender: &mpsc::Sender<Bytes>) -> Result<(), Error> {
+async fn send_lines(
+    proxy: &Proxy,
+    mut poller: TailPoller,
+    sender: &mpsc::Sender<Bytes>,
+) -> Result<(), Error> {
     loop {
         let (chunk, failure) = match poller.poll().await {
             Ok(lines) if lines.lines.is_empty() => (Vec::new(), None),
@@ -124,8 +146,8 @@ async fn send_lines(mut poller: TailPoller, sender: &mpsc::Sender<Bytes>) -> Res
             status["dropped"] = json!({ "start": format_timestamp(skipped.start_ns), "end": format_timestamp(skipped.end_ns) });
         }
         if let Some(checkpoint) = poller.checkpoint() {
-            status["resume"] = format_cursor(checkpoint).into();
-            status["resume_timestamp"] = format_timestamp(checkpoint.time_ns).into();
+            status["resume"] = format_checkpoint(proxy, checkpoint).into();
+            status["resume_timestamp"] = format_timestamp(checkpoint.cursor.time_ns).into();
         }
         if let Some(warning) = failure.as_deref().or(poller.warning()) {
             status["warning"] = warning.into();

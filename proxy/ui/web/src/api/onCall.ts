@@ -7,6 +7,8 @@ import { useApiOnce } from "./useApi";
 export const ON_CALL_PATH = "/api/v1/on-call";
 export const HISTORY_PATH = `${ON_CALL_PATH}/history`;
 export const STATUS_REQUEST = { path: `${ON_CALL_PATH}/status` };
+/** Its response has a warning for each external Alertmanager that is failing. */
+export const ALERTMANAGERS_REQUEST = { path: "/api/v1/alertmanagers" };
 
 export function pagePath(id: string): string {
   return `${ON_CALL_PATH}/pages/${encodeURIComponent(id)}`;

@@ -110,6 +110,16 @@ test("an invalid search says what is wrong", () => {
   for (const [search, message] of cases) assert.throws(() => compileSearch(search, LOCATIONS), message);
 });
 
+test("a live tail expects a field that no line has yet", () => {
+  const compile = (search: string): string => compileSearch(search, LOCATIONS, true).query;
+  const stages = `${ALL_STREAMS} | json | logfmt | regexp "(?i)(?P<search_text_1>error_code:E42)"`;
+  const cleanup = `${DROP_ERRORS} | drop search_text_1`;
+
+  assert.equal(compile("error_code:E42"), `${stages} | error_code="E42" or search_text_1!="" ${cleanup}`);
+  assert.equal(compile("-error_code:E42"), `${stages} | error_code!="E42" and search_text_1="" ${cleanup}`);
+  for (const search of ["status:500", "List<String> a!=b"]) check(search, compile(search));
+});
+
 test("notes explain surprising terms", () => {
   const { notes } = compileSearch("stauts:500 -404 status>1s status>1", LOCATIONS);
   assert.match(notes.join("\n"), /^.*named stauts.*\n.*NOT 404\.\n.*not durations.*$/);

@@ -3,7 +3,14 @@
 
 import type { LogField } from "../api/logs";
 import { escapeRegex, quote } from "../lib/escape";
-import { ALL_STREAMS_MATCHER, copyStage, DROP_ERRORS, filteredLabel, rejectsEmptyValue } from "./logFilters";
+import {
+  ALL_STREAMS_MATCHER,
+  copyStage,
+  DROP_ERRORS,
+  filteredLabel,
+  rejectsEmptyValue,
+  toIdentifier,
+} from "./logFilters";
 import { splitSelector } from "./logSearch";
 import {
   type FieldCondition,
@@ -52,19 +59,44 @@ export function listFieldNames(search: string): string[] {
   return [...new Set(terms.flatMap(({ field }) => field?.name ?? []))];
 }
 
-/** Throws a `SearchError` if the search is invalid. */
-export function compileSearch(search: string, locations: FieldLocations): CompiledSearch {
+/**
+ * Throws a `SearchError` if the search is invalid. If `isLive` is set, a field without a location may appear in future
+ * lines, so its terms match the field or the text.
+ */
+export function compileSearch(search: string, locations: FieldLocations, isLive = false): CompiledSearch {
   const { matchers = "", terms } = splitSelector(search);
   const root = parseSearch(terms);
-  const builder = new QueryBuilder(matchers, locations);
 
-  for (const node of root.kind === "and" ? root.operands : [root]) builder.add(node);
+  const isExpected = ({ field }: SearchTerm): boolean =>
+    isLive && field !== undefined && !locations.has(field.name) && canExpect(field);
+  const allLocations = new Map(locations);
+  for (const { field } of listTerms(root).filter(isExpected)) {
+    // After the parsers, a label filter also sees stream labels and metadata.
+    if (field) allLocations.set(field.name, { name: toIdentifier(field.name), source: "parsed" });
+  }
+
+  function addTextAlternatives(node: SearchNode): SearchNode {
+    if (node.kind !== "term") return { ...node, operands: node.operands.map(addTextAlternatives) };
+    if (!node.field || locations.has(node.field.name)) return node;
+
+    const text = { ...node, field: undefined };
+    return isExpected(node) ? { kind: node.isNegated ? "and" : "or", operands: [node, text] } : text;
+  }
+
+  const builder = new QueryBuilder(matchers, allLocations);
+  for (const node of root.kind === "and" ? root.operands : [root]) builder.add(addTextAlternatives(node));
 
   const notes = listTerms(root).flatMap(
     ({ field, pattern }) =>
-      (field ? explainField(field, locations.get(field.name)) : explainText(pattern)) ?? [],
+      (field ? explainField(field, allLocations.get(field.name)) : explainText(pattern)) ?? [],
   );
   return { query: builder.build(), notes: [...new Set(notes)] };
+}
+
+/** Returns false for text such as `a!=b` and `List<String>`, which as a condition matches every line or is invalid. */
+function canExpect(field: FieldCondition): boolean {
+  const isValid = !isComparison(field) || COMPARED_TYPES.some(({ literal }) => literal.test(field.value));
+  return isValid && !field.isInverted;
 }
 
 function explainText(pattern: string): string | undefined {

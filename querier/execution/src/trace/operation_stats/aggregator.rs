@@ -69,7 +69,14 @@ impl OperationAggregator {
                 distinct += 1;
             }
         }
-        let spans = &spans[..distinct];
+        let spans = &mut spans[..distinct];
+
+        // Jaeger's samplers record their rate only in the root span, but it applies to the whole trace.
+        let root = spans.iter().find(|span| span.has_threshold && span.parent_id == [0; 8]);
+        if let Some(weight) = root.map(|root| root.weight) {
+            spans.iter_mut().filter(|span| !span.has_threshold).for_each(|span| span.weight = weight);
+        }
+        let spans = &*spans;
 
         for span in spans {
             if self.step_index(span.start_ns).is_some() {

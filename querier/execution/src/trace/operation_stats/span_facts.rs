@@ -12,7 +12,7 @@ use tricord_model::captures::is_capture_resource;
 use tricord_model::protobuf::{ProtoFields, WireValue};
 use tricord_model::row_list::retain_by;
 use tricord_model::text::truncate_chars;
-use tricord_model::{Labels, SpanRecord, TraceId, protobuf, span_weight};
+use tricord_model::{HeadSampling, Labels, SpanRecord, TraceId, protobuf, span_weight};
 use tricord_storage as storage;
 use tricord_storage::traces::{AttributeScope, CellValue, ColumnId, SpanBlock, SpanContext};
 use tricord_traceql::value::Kind;
@@ -55,6 +55,8 @@ pub(super) struct SpanFacts {
     pub(super) start_ns: u64,
     pub(super) duration_ns: u64,
     pub(super) weight: u64,
+    /// Whether the span records the rate at which it was sampled.
+    pub(super) has_threshold: bool,
     pub(super) process: SpanProcess,
     pub(super) name: StringId,
     pub(super) exception: StringId,
@@ -246,6 +248,7 @@ impl FactReader {
             start_ns: record.start_ns,
             duration_ns: record.end_ns.saturating_sub(record.start_ns),
             weight: span_weight(&record.trace_id, text(SPAN_TRACE_STATE)),
+            has_threshold: HeadSampling::has_threshold(text(SPAN_TRACE_STATE)),
             process: self.read_process(&record.resource, &record.scope)?,
             name: self.intern(&mask_ids(text(SPAN_NAME))),
             exception: if is_failed { self.read_exception(message) } else { 0 },
@@ -308,6 +311,9 @@ impl FactReader {
         let names = block.column(ColumnId::Name)?.map_rows(&rows, |name| self.intern(&mask_ids(name.text())));
         let fields = self.read_field_columns(block, &rows, &kinds)?;
         let weights = block.weights(&rows)?;
+        let thresholds = block
+            .column(ColumnId::TraceState)?
+            .map_rows(&rows, |state| HeadSampling::has_threshold(state.text()));
         let trace_ids =
             block.traces(&rows).into_iter().flat_map(|trace| trace.indexes.map(move |_| trace.id));
 
@@ -320,6 +326,7 @@ impl FactReader {
                 start_ns: header.start_ns,
                 duration_ns: header.end_ns.saturating_sub(header.start_ns),
                 weight: weights[index],
+                has_threshold: thresholds[index],
                 process,
                 name: names[index],
                 exception: if failures[index] {

@@ -181,3 +181,38 @@ fn metrics_from_columns_match_metrics_from_records() {
         assert_eq!(series, expected, "{text}");
     }
 }
+
+#[test]
+fn metrics_by_end_count_spans_of_any_duration_once() {
+    let fixture = Fixture::new();
+    let end_ns = END_S * SECOND_NS;
+    let slow_span = |trace: u8, duration_s: u64| {
+        let mut span = span(trace, 1, 0, end_ns - duration_s * SECOND_NS);
+        span.name = "slow".to_owned();
+        span.end_time_unix_nano = end_ns;
+        with_service("shop", &span)
+    };
+    let node = &fixture.node;
+    node.write(&[slow_span(251, 12), slow_span(252, 2_400), slow_span(253, 9_000)]);
+    node.store().flush().unwrap();
+    node.write(&[slow_span(252, 2_400), slow_span(254, 600)]);
+
+    for spans in [
+        r#"{ name = "slow" }"#,
+        r#"{ name = "slow" && traceDuration > 1s }"#,
+        r#"{ name = "slow" } | count() > 0"#,
+    ] {
+        for (time_ns, expected) in [(end_ns, 4), (end_ns - 10 * SECOND_NS, 0)] {
+            let request = TraceqlSeries {
+                query: format!("{spans} | count_over_time() with(by_end=true)"),
+                first_ns: time_ns as i64,
+                step_ns: 5 * SECOND_NS as i64,
+                points: 1,
+                exemplars: 0,
+            };
+            let partial = fixture.run(FragmentBody::TraceqlSeries(request), QueryLimits::default());
+            let PartialBody::SpanSeries(series) = partial.body else { panic!("expected series") };
+            assert_eq!(series.span_count(), expected, "{spans}");
+        }
+    }
+}

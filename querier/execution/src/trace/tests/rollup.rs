@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tricord_fragment::trace::TraceqlSeries;
 use tricord_model::{Batch, BatchView, Epoch, ShardId, Tenant};
-use tricord_storage::{Store, StoreConfig, StoreReader, WalEntry};
+use tricord_storage::{Store, StoreConfig, StoreReader, ValidatedBatch, WalEntry};
 use tricord_traceql::metric::PartialSeries;
 
 use super::super::MetricQuery;
@@ -68,6 +68,10 @@ impl TestShard {
         shard
     }
 
+    pub(super) fn with_seed(seed: u64) -> Self {
+        Self { rng_state: seed, ..Self::new() }
+    }
+
     pub(super) fn reopen(&mut self) {
         self.store = None;
         let mut config = StoreConfig::new(self.dir.path().join("store"));
@@ -126,6 +130,11 @@ impl TestShard {
         let batch = BatchView::read(&batch).unwrap();
         let validated = self.store().validate(shard, &Tenant::default(), batch, now_ms).unwrap();
         assert_eq!(validated.counts.rejected_spans, 0);
+        self.append(shard, validated);
+    }
+
+    /// Appends an entry and commits it.
+    pub(super) fn append(&self, shard: ShardId, validated: ValidatedBatch) {
         let seq = self.store().position(shard).seq.next();
         let entry = WalEntry { shard, seq, epoch: Epoch(1), payload: validated.payload };
         self.store().append(vec![entry]).blocking_recv().unwrap().unwrap();

@@ -6,6 +6,7 @@ use std::collections::{BinaryHeap, VecDeque};
 
 use smallvec::SmallVec;
 use tricord_model::{Exemplar, Labels, SeriesPoints};
+use tricord_promql::downsampling::untag_kept_samples;
 
 use super::tombstone_filter::{DROPPED_POSITION, DeletedExemplars, TombstoneFilter};
 use crate::Error;
@@ -163,7 +164,8 @@ impl<'a> SeriesMerger<'a> {
                 has_exemplars |= self.filter.has_exemplars(*source, position);
                 self.read_source(*source, &labels, &mut merger, &mut counts)?;
             }
-            let points = merger.finish();
+            let mut points = merger.finish();
+            untag_kept_samples(&labels, &mut points);
             self.deleted += counts.deleted as u64;
 
             let is_dropped = points.is_empty() && counts.has_tombstone && !has_exemplars;

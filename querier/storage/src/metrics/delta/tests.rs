@@ -34,6 +34,58 @@ fn increments_count_once_in_any_order() {
     assert!(matches!(add_increment(&mut state, &point(40, 50, 9.0)), DeltaOutcome::Rejected(_)));
 }
 
+/// Adds increments of one, given as start and end in seconds, and checks the time and value of each baseline.
+#[track_caller]
+fn check_baselines(intervals: &[(i64, i64)], expected: &[(i64, f64)]) {
+    let mut state = None;
+    let mut baselines = Vec::new();
+    for (start_s, end_s) in intervals {
+        let increment = point(start_s * 1000, end_s * 1000, 1.0);
+        baselines.extend(baseline(state.as_ref(), &increment));
+        add_increment(&mut state, &increment);
+    }
+
+    let start_ms = intervals[0].0 * 1000;
+    let expected: Vec<_> = expected.iter().map(|(t_s, value)| point(start_ms, t_s * 1000, *value)).collect();
+    assert_eq!(baselines, expected);
+}
+
+#[test]
+fn increment_after_a_silence_gets_a_baseline() {
+    check_baselines(&[(40, 100), (1240, 1300), (2440, 2500)], &[(40, 0.0), (1240, 1.0), (2440, 2.0)]);
+    check_baselines(&[(90, 100), (110, 120)], &[(90, 0.0), (110, 1.0)]);
+    check_baselines(&[(0, 100), (0, 1300)], &[(85, 0.0), (1285, 1.0)]);
+    check_baselines(&[(40, 100), (100, 1300)], &[(40, 0.0), (1285, 1.0)]);
+}
+
+#[test]
+fn regular_late_and_repeated_increments_get_no_baseline() {
+    check_baselines(&[(40, 100), (101, 160), (160, 220), (160, 220), (10, 20)], &[(40, 0.0)]);
+    check_baselines(&[(0, 100), (0, 160), (0, 220)], &[(85, 0.0)]);
+    check_baselines(&[(100, 700), (700, 1301), (1301, 1900)], &[(685, 0.0)]);
+    assert_eq!(baseline(None, &point(10, 20, tricord_model::STALE_NAN)), None);
+}
+
+#[test]
+fn baseline_of_a_histogram_is_empty_and_then_the_total() {
+    let histogram = |count: f64| {
+        SampleValue::Histogram(Arc::new(FloatHistogram {
+            count,
+            positive_spans: vec![BucketSpan { offset: 1, length: 1 }],
+            positive_buckets: vec![count],
+            ..FloatHistogram::default()
+        }))
+    };
+    let increment = |t_ms: i64| Sample { t_ms, start_ms: t_ms - 60_000, value: histogram(2.0) };
+
+    let empty = SampleValue::Histogram(Arc::default());
+    assert_eq!(baseline(None, &increment(100_000)).unwrap().value, empty);
+
+    let mut state = None;
+    add_increment(&mut state, &increment(100_000));
+    assert_eq!(baseline(state.as_ref(), &increment(900_000)).unwrap().value, histogram(2.0));
+}
+
 #[test]
 fn period_count_starts_at_zero_with_increasing_timestamps() {
     let one = SampleValue::Float(1.0);

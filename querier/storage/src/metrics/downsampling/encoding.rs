@@ -5,6 +5,7 @@ use std::ops::Range;
 use tricord_model::SeriesPoints;
 use tricord_model::codec::{Reader, Writer};
 use tricord_model::downsampling::{DownsamplingInfo, DroppedSamples};
+use tricord_promql::downsampling::restrict_and_mark;
 
 use crate::Error;
 use crate::block::floats;
@@ -13,23 +14,25 @@ use crate::block::floats;
 pub(crate) fn encode(info: &DownsamplingInfo, t_ms: &[i64], out: &mut Vec<u8>) {
     let mut writer = Writer::new(out);
     info.encode_ranges(&mut writer);
-    writer.u64(info.dropped.len() as u64);
+    let records = DroppedSamples::to_records(&info.dropped);
+    writer.u64(records.len() as u64);
     let index_of = |time_ms: i64| t_ms.partition_point(|t| *t < time_ms) as u64;
     let mut previous = 0;
-    for dropped in &info.dropped {
+    for dropped in &records {
         let first = index_of(dropped.first_ms);
         writer.u64(first - previous);
         writer.u64(index_of(dropped.last_ms) - first);
         writer.u64(u64::from(dropped.count));
         previous = first;
     }
-    if !info.dropped.is_empty() {
-        let sums: Vec<f64> = info.dropped.iter().map(|dropped| dropped.sum).collect();
+    if !records.is_empty() {
+        let sums: Vec<f64> = records.iter().map(|dropped| dropped.sum).collect();
         floats::encode(&sums, out);
     }
 }
 
 /// Decodes the output of [`encode`], and appends the part that describes the samples at `t_ms[run]` to `out`.
+/// Queries and compactions read whole intervals, so an interval that `run` splits is marked as partly deleted.
 pub(crate) fn append(
     input: &mut Reader<'_>,
     t_ms: &[i64],
@@ -42,23 +45,24 @@ pub(crate) fn append(
         t_ms.get(index).copied().ok_or_else(|| Error::corrupt("downsampled interval is outside its series"))
     };
 
-    info.dropped.reserve_exact(count);
+    let mut records = Vec::with_capacity(count);
     let mut first = 0usize;
     for _ in 0..count {
         first = first.saturating_add(input.u32()? as usize);
         let last = first.saturating_add(input.u32()? as usize);
         let first_ms = time_at(first)?;
         let last_ms = time_at(last)?;
-        info.dropped.push(DroppedSamples { first_ms, last_ms, count: input.u32()?, sum: 0.0 });
+        records.push(DroppedSamples { first_ms, last_ms, count: input.u32()?, ..DroppedSamples::default() });
     }
 
     if count > 0 {
         let mut sums = Vec::with_capacity(count);
         floats::decode(input, count, count, &mut sums)?;
-        info.dropped.iter_mut().zip(sums).for_each(|(dropped, sum)| dropped.sum = sum);
+        records.iter_mut().zip(sums).for_each(|(dropped, sum)| dropped.sum = sum);
     }
 
-    info.restrict_to(&t_ms[run]);
+    info.dropped = DroppedSamples::from_records(&records);
+    restrict_and_mark(&mut info, &t_ms[run]);
     if !info.ranges.is_empty() {
         let combined = out.downsampling.get_or_insert_default();
         info.ranges.into_iter().for_each(|range| combined.push_range(range));

@@ -10,7 +10,7 @@ use tricord_model::{DeletionSpec, Matcher, Seq, Signal};
 use crate::Error;
 use crate::catalog::encoding::decode_key;
 use crate::catalog::identity::is_always_kept;
-use crate::logs::parse_retention_selector;
+use crate::logs::parse_log_query;
 use crate::tombstone::{DeletedRanges, Tombstone};
 
 /// A delete or log retention rule that removes all data of the selected records in its time range.
@@ -30,7 +30,7 @@ impl RecordDelete {
         let signal = match &tombstone.deletion.log_query {
             None if tombstone.deletion.deletes_profiles => Signal::Profiles,
             None => Signal::Metrics,
-            Some(query) => parse_retention_selector(query).ok()?.stages.is_empty().then_some(Signal::Logs)?,
+            Some(query) => parse_log_query(query).ok()?.stages.is_empty().then_some(Signal::Logs)?,
         };
         let mut deletion = tombstone.deletion.clone();
         let is_on_identity = |matcher: &Matcher| is_always_kept(signal, &matcher.name);

@@ -17,6 +17,7 @@ use crate::generation::{CacheKeyKind, GenerationReader};
 use crate::manifest::ManifestEntry;
 use crate::reader::head_scan::HeadScan;
 use crate::reader::{StoreReader, TimeRange};
+use crate::shard::Shard;
 use crate::signal::Signal;
 use crate::tombstone::TombstoneMatcher;
 
@@ -235,7 +236,8 @@ impl StoreReader {
         let Some(postings) = scan.postings().filter(|_| !ids.is_empty()) else { return Ok(()) };
 
         if let Some(series) = postings.unindexed_series() {
-            let is_selected = |id: u32| ids.contains(id) && self.has_head_data(scan.shard(), id, range);
+            let tables = self.head_tables(scan.shard(), range);
+            let is_selected = |id: u32| ids.contains(id) && tables.has_series(id);
             for (_, set) in series.iter().filter(|(id, _)| is_selected(*id)) {
                 let mut pairs = postings.sets().pairs(*set);
                 match collector.label {
@@ -296,7 +298,8 @@ impl StoreReader {
                 Some(selected) => Cow::Owned(series_ids & selected),
             };
 
-            if candidates.iter().take(MAX_PROBED_SERIES).any(|id| self.has_head_data(shard, id, range)) {
+            let tables = self.head_tables(shard, range);
+            if candidates.iter().take(MAX_PROBED_SERIES).any(|id| tables.has_series(id)) {
                 flow = visit(value);
             } else if candidates.len() > MAX_PROBED_SERIES as u64 {
                 undecided.push((Arc::clone(value), candidates.into_owned()));
@@ -305,9 +308,11 @@ impl StoreReader {
         })?;
 
         for (value, candidates) in undecided {
-            if flow.is_continue()
-                && scan.has_any(&candidates, |shard, id| self.has_head_data(shard, id, range))?
-            {
+            let has_data = |shard: &Shard, chunk: &[u32]| {
+                let tables = self.head_tables(shard, range);
+                chunk.iter().any(|id| tables.has_series(*id))
+            };
+            if flow.is_continue() && scan.has_any(&candidates, has_data)? {
                 flow = visit(&value);
             }
         }

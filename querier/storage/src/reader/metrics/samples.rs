@@ -6,6 +6,7 @@ mod head;
 use roaring::RoaringBitmap;
 use tricord_model::downsampling::READ_MARGIN_MS;
 use tricord_model::{Labels, Matcher, SeriesPoints, ShardId};
+use tricord_promql::downsampling::untag_kept_samples;
 use tricord_promql::storage::set_reset_hints;
 
 use super::partition::SeriesPartition;
@@ -168,8 +169,7 @@ impl StoreReader {
                 Ok(has_any)
             },
         )?;
-        let has_downsampled = collector.blocks.has_downsampled;
-        Ok((self.assemble_series(collector, finish)?, has_downsampled))
+        self.assemble_series(collector, finish)
     }
 
     /// Returns the key of the cache entry that lists which of `generations` have matching series, or which of
@@ -212,12 +212,14 @@ impl StoreReader {
     }
 
     /// Decodes the pending runs and merges them with the samples from the head. Omits series without samples.
+    /// Returns the result of [`StoreReader::read_series`].
     fn assemble_series(
         &self,
         collector: SampleCollector<'_>,
         finish: FinishSeriesFn<'_>,
-    ) -> Result<Vec<(Labels, SeriesPoints)>, Error> {
+    ) -> Result<(SeriesList, bool), Error> {
         let SampleCollector { series, mut blocks, .. } = collector;
+        let mut has_downsampled = blocks.has_downsampled;
         let mut result = Vec::with_capacity(series.len());
         for (index, CollectedSeries { labels, pending_runs, decoded, head }) in series.into_iter().enumerate()
         {
@@ -231,12 +233,13 @@ impl StoreReader {
             head.into_iter().for_each(|batch| decoded.push(batch));
 
             let mut points = decoded.finish();
+            has_downsampled |= untag_kept_samples(&labels, &mut points);
             finish(&labels, &mut points);
             if !points.is_empty() {
                 result.push((labels, points));
             }
         }
-        Ok(result)
+        Ok((result, has_downsampled))
     }
 
     /// Collects the sample runs of a generation. Returns whether it has any matching series, regardless of

@@ -2,6 +2,7 @@
 
 use foldhash::HashSet;
 use roaring::RoaringBitmap;
+use smallvec::SmallVec;
 use tricord_fragment::CostEstimate;
 use tricord_model::{Labels, Matcher};
 
@@ -11,6 +12,7 @@ use super::sorted_merge::{GenerationCursor, SortedSeriesMerge};
 use crate::Error;
 use crate::generation::GenerationReader;
 use crate::metrics::disk::SelectedSeries;
+use crate::metrics::table::MetricsTable;
 use crate::reader::head_scan::HeadScan;
 use crate::reader::{StoreReader, TimeRange};
 use crate::shard::Shard;
@@ -41,7 +43,8 @@ impl StoreReader {
                 scan.run_detached(in_memory.len() - start, || in_memory.truncate(start))?;
                 let ids = self.match_head_series(scan, matchers, range)?;
                 scan.visit_series(&ids, |shard, chunk| {
-                    let in_range = chunk.filter(|series| self.has_head_data(shard, series.id, range));
+                    let tables = self.head_tables(shard, range);
+                    let in_range = chunk.filter(|series| tables.has_series(series.id));
                     in_memory.extend(in_range.map(|series| shard.registry.labels(series)));
                     Ok(())
                 })?;
@@ -184,12 +187,11 @@ impl StoreReader {
 
         let ids = self.match_head_series(scan, matchers, range)?;
         scan.visit_series(&ids, |shard, chunk| {
-            let ids: Vec<u32> =
-                chunk.map(|series| series.id).filter(|id| self.has_head_data(shard, *id, range)).collect();
+            let tables = self.head_tables(shard, range);
+            let ids: Vec<u32> = chunk.map(|series| series.id).filter(|id| tables.has_series(*id)).collect();
             series_count += ids.len() as u64;
 
-            for (start_ms, memtable) in self.overlapping_memtables(shard, range) {
-                let table = &memtable.tables.metrics;
+            for (start_ms, table) in tables.0 {
                 let matched = ids.iter().filter(|id| table.columns.contains_key(id)).count();
                 let samples_per_series = table.samples as f64 / table.columns.len().max(1) as f64;
                 samples += samples_per_series * matched as f64 * overlap(range, start_ms, window_ms);
@@ -215,10 +217,19 @@ impl StoreReader {
         Ok(ids)
     }
 
-    /// Returns whether a series has data in a memtable that overlaps the range.
-    pub(super) fn has_head_data(&self, shard: &Shard, id: u32, range: TimeRange) -> bool {
-        let mut memtables = self.overlapping_memtables(shard, range);
-        memtables.any(|(_, memtable)| memtable.tables.metrics.columns.contains_key(&id))
+    /// Returns the memtables' metrics that overlap the range.
+    pub(super) fn head_tables<'s>(&self, shard: &'s Shard, range: TimeRange) -> HeadTables<'s> {
+        let memtables = self.overlapping_memtables(shard, range);
+        HeadTables(memtables.map(|(start_ms, memtable)| (start_ms, &memtable.tables.metrics)).collect())
+    }
+}
+
+/// The metrics of some memtables, each with the start of its window.
+pub(super) struct HeadTables<'s>(SmallVec<[(i64, &'s MetricsTable); 4]>);
+
+impl HeadTables<'_> {
+    pub(super) fn has_series(&self, id: u32) -> bool {
+        self.0.iter().any(|(_, table)| table.columns.contains_key(&id))
     }
 }
 

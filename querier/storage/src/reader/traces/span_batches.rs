@@ -3,6 +3,7 @@
 
 use std::cell::OnceCell;
 use std::ops::{ControlFlow, Range};
+use std::sync::atomic::Ordering;
 
 use tricord_model::TraceId;
 
@@ -58,7 +59,18 @@ impl StoreReader {
         let search_range = (start_ns.saturating_sub(reach_ns), end_ns.saturating_add(reach_ns));
         let (from_ms, _) = range_to_ms(search_range.0, search_range.1);
         let windows = self.span_sources(search_range, predicate)?;
+
+        // Without roll-ups, a window is not among the sources if sampling has dropped all of its spans.
+        if predicate.rollup_resolution().is_none() && self.has_sampled_spans(start_ns)? {
+            self.has_scanned_sample.store(true, Ordering::Relaxed);
+        }
         self.visit_windows(&windows, from_ms, (start_ns, end_ns), predicate, visit)
+    }
+
+    /// Returns whether the batches so far may lack spans that sampling dropped. Roll-ups still count these spans.
+    #[must_use]
+    pub fn has_scanned_sample(&self) -> bool {
+        self.has_scanned_sample.load(Ordering::Relaxed)
     }
 
     /// Like [`StoreReader::scan_span_batches`], for a visitor that joins traces and removes duplicates itself. Small
@@ -154,6 +166,8 @@ impl<'a> TraceLocator<'a> {
                 }
             }
             sources = window.segments;
+        } else if self.source.is_sampled {
+            self.reader.has_scanned_sample.store(true, Ordering::Relaxed);
         }
 
         // Later sources tend to have newer spans. After sampling, the oldest part of a trace has its weight.

@@ -4,12 +4,12 @@ use std::ops::RangeInclusive;
 
 use tricord_model::downsampling::{DownsamplingCutoff, format_interval};
 use tricord_model::{
-    COLLISION_LABEL, Epoch, Exemplar, Labels, LabelsView, PlainSamples, Sample, SampleValue, SeriesView,
-    Tenant, format_timestamp,
+    Epoch, Exemplar, Labels, LabelsView, PlainSamples, Sample, SampleValue, SeriesView, Tenant,
+    format_timestamp,
 };
 
 use super::SeriesLookup;
-use crate::ingest::{MAX_REASONS, ValidationRules, add_rejection_reason};
+use crate::ingest::{ValidationRules, add_rejection_reason};
 use crate::metrics::delta::{self, DeltaOutcome};
 use crate::shard::Shard;
 use crate::shard::payload::{PayloadSeries, PayloadWriter};
@@ -117,7 +117,6 @@ impl Shard {
         payload: &mut PayloadWriter,
         counts: &mut WriteCounts,
     ) {
-        let is_new = matches!(lookup, SeriesLookup::New(_));
         let labels = match lookup {
             SeriesLookup::New(labels) => labels,
             SeriesLookup::Rejected => return reject_unlabeled_series(view, rules, counts),
@@ -149,7 +148,7 @@ impl Shard {
             None => true,
             Some(reason) => {
                 counts.rejected_samples += 1;
-                add_rejection_reason(counts, &labels, &reason);
+                add_rejection_reason(counts, &labels, reason);
                 false
             }
         });
@@ -157,7 +156,7 @@ impl Shard {
             None => true,
             Some(reason) => {
                 counts.rejected_exemplars += 1;
-                add_rejection_reason(counts, &labels, &reason);
+                add_rejection_reason(counts, &labels, reason);
                 false
             }
         });
@@ -165,22 +164,13 @@ impl Shard {
             return;
         }
 
-        let increments = view
-            .is_delta()
-            .then(|| self.convert_to_totals(tenant, fingerprint, &labels, &mut samples, counts));
+        let allows_baseline = |t_ms: i64| rules.writes_baselines && rejection_reason(t_ms).is_none();
+        let increments = view.is_delta().then(|| {
+            self.convert_to_totals(tenant, fingerprint, &labels, &mut samples, allows_baseline, counts)
+        });
         count_accepted(increments.as_ref().unwrap_or(&samples), &exemplars, counts);
         if samples.is_empty() && exemplars.is_empty() {
             return;
-        }
-
-        // A rate must include the first increment of a separated input, as it would in the translated series.
-        if is_new
-            && view.is_delta()
-            && labels.get(COLLISION_LABEL).is_some()
-            && let Some(zero) = samples.first().and_then(delta::zero_before)
-            && rejection_reason(zero.t_ms).is_none()
-        {
-            samples.insert(0, zero);
         }
 
         let (id, needs_labels) = self.get_or_create_series_id(tenant, fingerprint, &labels, rules.now_ms);
@@ -216,13 +206,14 @@ impl Shard {
     }
 
     /// Replaces the increments in `samples` with running totals, and returns the increments that were
-    /// counted.
+    /// counted. A baseline is omitted unless `allows_baseline` returns `true` for its time.
     fn convert_to_totals(
         &mut self,
         tenant: u32,
         fingerprint: u128,
         labels: &Labels,
         samples: &mut Vec<Sample>,
+        allows_baseline: impl Fn(i64) -> bool,
         counts: &mut WriteCounts,
     ) -> Vec<Sample> {
         samples.sort_by_key(|sample| sample.t_ms);
@@ -240,8 +231,10 @@ impl Shard {
                 has_unwritten_total = false;
             }
 
+            let baseline =
+                delta::baseline(state.as_ref(), &increment).filter(|sample| allows_baseline(sample.t_ms));
             match delta::add_increment(&mut state, &increment) {
-                DeltaOutcome::Total(total) => totals.push(total),
+                DeltaOutcome::Total(total) => totals.extend(baseline.into_iter().chain([total])),
                 DeltaOutcome::Late => has_unwritten_total = true,
                 DeltaOutcome::Duplicate => {
                     counts.duplicates += 1;
@@ -252,7 +245,7 @@ impl Shard {
                     add_rejection_reason(
                         counts,
                         labels,
-                        &format!("increment ending at {}: {reason}", format_timestamp(increment.t_ms)),
+                        format_args!("increment ending at {}: {reason}", format_timestamp(increment.t_ms)),
                     );
                     continue;
                 }
@@ -318,7 +311,7 @@ fn downsampled_reason(time_ms: i64, cutoff: &DownsamplingCutoff) -> String {
 fn reject_unlabeled_series(view: &SeriesView<'_>, rules: ValidationRules, counts: &mut WriteCounts) {
     counts.rejected_samples += view.samples().len() as u64;
     if let Some(reason) = view.samples().iter().find_map(|sample| rules.rejection_reason(sample.t_ms)) {
-        add_rejection_reason(counts, &"previously sent series", &reason);
+        add_rejection_reason(counts, &"previously sent series", reason);
     }
 }
 
@@ -352,21 +345,25 @@ pub(super) fn reject_new_series(
     counts.rejected_samples += samples;
     counts.over_series_limit += samples;
     counts.rejected_exemplars += view.exemplars().len() as u64;
-    if counts.reasons.len() >= MAX_REASONS {
-        return;
-    }
 
-    counts.reasons.push(match limits.quota {
-        Some(SeriesQuota { allowed, .. }) if !limits.is_memory_full => format!(
-            "{labels}: new series rejected because tenant {tenant} is at its limit of {allowed} active series; \
-             raise it with `tricord tenant limits {tenant} --max-series N` or reduce label cardinality"
+    match limits.quota {
+        Some(SeriesQuota { allowed, .. }) if !limits.is_memory_full => add_rejection_reason(
+            counts,
+            labels,
+            format_args!(
+                "new series rejected because tenant {tenant} is at its limit of {allowed} active series; \
+                 raise it with `tricord tenant limits {tenant} --max-series N` or reduce label cardinality"
+            ),
         ),
-        // The labels of a flood are often long, and the ingester truncates long reasons.
-        _ => format!(
-            "new series rejected because a data node has no memory for more series of tenant {tenant}; \
-             reduce label cardinality or raise memory_limit: {labels}"
+        _ => add_rejection_reason(
+            counts,
+            labels,
+            format_args!(
+                "new series rejected because a data node has no memory for more series of tenant {tenant}; \
+                 reduce label cardinality or raise memory_limit"
+            ),
         ),
-    });
+    }
 }
 
 /// Returns whether the next entry must include the labels of a series, given the epoch in which they were

@@ -19,6 +19,8 @@ const WINDOW_MS: i64 = 1_800_000;
 const NANOS_PER_MS: i64 = 1_000_000;
 /// Maximum number of samples in memory at a time, unless more series of a metric share one timestamp.
 const MAX_SAMPLES_PER_READ: u64 = if cfg!(test) { 50 } else { 250_000 };
+/// The number of groups into which metric names are hashed.
+const METRIC_GROUPS: u64 = 256;
 
 /// The number of records, and the wrapping sum of their hashes.
 #[derive(Default)]
@@ -40,6 +42,14 @@ impl WindowSums {
         sum.hash = sum.hash.wrapping_add(hash);
     }
 
+    pub(super) fn merge(&mut self, other: &Self) {
+        for (window_ms, other) in &other.0 {
+            let sum = self.0.entry(*window_ms).or_default();
+            sum.records += other.records;
+            sum.hash = sum.hash.wrapping_add(other.hash);
+        }
+    }
+
     fn add_series(&mut self, labels: &Labels, points: &SeriesPoints) {
         let series = labels.fingerprint() as u64;
         for sample in points.iter() {
@@ -54,12 +64,24 @@ impl WindowSums {
     }
 }
 
-/// Reads one metric at a time, and a large metric in several time slices.
-pub(super) fn sum_samples(reader: &StoreReader, range: &Range<i64>) -> Result<WindowSums, Error> {
+/// The samples of the metrics whose names hash to the same group.
+#[derive(Default)]
+pub(super) struct MetricGroup {
+    pub(super) sums: WindowSums,
+    /// Whether any series is stored downsampled.
+    pub(super) is_downsampled: bool,
+}
+
+/// Returns the groups by number. Reads one metric at a time, and a large metric in several time slices.
+pub(super) fn sum_samples(
+    reader: &StoreReader,
+    range: &Range<i64>,
+) -> Result<BTreeMap<u64, MetricGroup>, Error> {
     let names = reader.label_values("__name__", &[], (range.start, range.end - 1), 0, None)?;
 
-    let mut sums = WindowSums::default();
+    let mut groups: BTreeMap<u64, MetricGroup> = BTreeMap::new();
     for name in &names {
+        let group = groups.entry(xxh3_64(name.as_bytes()) % METRIC_GROUPS).or_default();
         let matchers = [Matcher::equal("__name__", name.as_str())];
         let mut from_ms = range.start;
         let mut slice_ms = range.end - range.start;
@@ -71,8 +93,9 @@ pub(super) fn sum_samples(reader: &StoreReader, range: &Range<i64>) -> Result<Wi
             let finish = |_: &Labels, points: &mut SeriesPoints| finish_histograms(points, slice);
 
             match reader.read_series(selection, slice, &finish) {
-                Ok((series, _)) => {
-                    series.iter().for_each(|(labels, points)| sums.add_series(labels, points));
+                Ok((series, has_downsampled)) => {
+                    group.is_downsampled |= has_downsampled;
+                    series.iter().for_each(|(labels, points)| group.sums.add_series(labels, points));
                     from_ms = slice.until_ms + 1;
 
                     let samples: usize = series.iter().map(|(_, points)| points.len()).sum();
@@ -85,7 +108,7 @@ pub(super) fn sum_samples(reader: &StoreReader, range: &Range<i64>) -> Result<Wi
             }
         }
     }
-    Ok(sums)
+    Ok(groups)
 }
 
 #[derive(Default)]

@@ -19,7 +19,7 @@ use crate::wal::RecordKind;
 use crate::{Error, Store, WalEntry, WalPosition};
 
 /// The size of one append of a snapshot's WAL entries. The writes of other shards wait for one append at most.
-const APPEND_BYTES: u64 = 1 << 20;
+const APPEND_BYTES: u64 = 128 << 10;
 
 impl Store {
     /// Replaces a shard with a snapshot that ends at `position`. After a crash during the install, the shard

@@ -8,10 +8,11 @@ use tricord_replication::{TieringEntry, TieringStep};
 
 use crate::cold::entry::{self, ColdEntry};
 use crate::compactor::purge::{self, StorageTier};
+use crate::compactor::retention::is_held;
 use crate::compactor::rules::has_pending_downsampling;
 use crate::compactor::{LATE_DATA_DIVISOR, ShardSources};
 use crate::error::BucketError;
-use crate::manifest::{day_len_ms, day_start};
+use crate::manifest::{ManifestEntry, day_len_ms, day_start};
 use crate::{Error, Store, ValidatedBatch};
 
 /// The days of a shard whose move is in progress, by their start in Unix milliseconds.
@@ -76,12 +77,13 @@ impl Store {
         for (window_ms, manifest) in state.manifest.range(..day_start(before_ms, window_len_ms)) {
             let day_ms = day_start(*window_ms, window_len_ms);
             // Data that retention has started to drop is not worth an upload.
-            let is_retained = |class| {
-                let retention_ms = core.retention_ms(&state, class);
+            let is_retained = |entry: &ManifestEntry| {
+                let retention_ms = core.retention_ms(&state, entry.class);
                 retention_ms.is_none_or(|retention_ms| day_ms >= now_ms.saturating_sub(retention_ms))
+                    || is_held(core, shard, &(*window_ms, *entry))
             };
 
-            for entry in manifest.iter().filter(|entry| entry.is_tierable() && is_retained(entry.class)) {
+            for entry in manifest.iter().filter(|entry| entry.is_tierable() && is_retained(entry)) {
                 let size = days.entry(day_ms).or_default();
                 let records =
                     if entry.cold.is_some() { &mut size.cold_records } else { &mut size.local_records };

@@ -6,7 +6,7 @@
 use std::collections::{HashMap, HashSet};
 
 use tricord_model::{Seq, ShardId};
-use tricord_replication::DayContents;
+use tricord_replication::{DayContents, TieringStep};
 
 use crate::cold::object::ObjectPath;
 use crate::cold::shard_directory;
@@ -74,11 +74,15 @@ impl Store {
         // Read the references before the listing, which then includes all of their files.
         let mut live = HashMap::new();
         let mut days = HashMap::<i64, DayContents>::new();
+        let mut moving_days = HashSet::new();
         {
             let state = handle.state.read();
             state.check_not_fenced()?;
             // A lost manifest entry would make a live object look superseded.
             core.corruptions.check_not_lost(shard, i64::MIN, i64::MAX)?;
+
+            let frozen_days = state.tiering.iter().map(|(_, entry)| entry.day_ms);
+            moving_days.extend(frozen_days.filter(|day_ms| state.tiering_step(*day_ms) != TieringStep::Idle));
             for (day_ms, manifest) in &state.manifest {
                 for path in
                     manifest.iter().filter_map(|entry| core.cold_context().path(shard, *day_ms, entry))
@@ -114,8 +118,10 @@ impl Store {
 
         let decision = core.expiry(&handle.state.read(), now_ms).decision;
         let is_garbage = |ObjectPath { day_ms, class, object, .. }: &ObjectPath<'_>| {
-            day_ms.saturating_add(day_len_ms(core.config.window_ms)) <= decision.class_before_ms(class)
-                || days.get(day_ms).is_some_and(|day| day.supersedes(object.freeze))
+            let end_ms = day_ms.saturating_add(day_len_ms(core.config.window_ms));
+            // An expired day still moves if a tenant has a longer class. Its new objects are not installed yet.
+            let has_expired = end_ms <= decision.class_before_ms(class) && !moving_days.contains(day_ms);
+            has_expired || days.get(day_ms).is_some_and(|day| day.supersedes(object.freeze))
         };
 
         for (path, name) in unreferenced {

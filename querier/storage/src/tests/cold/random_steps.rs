@@ -162,6 +162,7 @@ impl Replicas {
                 <= first.committed_seq.min(second.committed_seq)
             {
                 assert_eq!(first.checksums, second.checksums, "{context}, range {start_ms}");
+                assert_eq!(first.metric_groups, second.metric_groups, "{context}, range {start_ms}");
                 compared += first.checksums.len();
             }
         }

@@ -29,9 +29,15 @@ pub(crate) struct ExistingSpans {
     span_hashes: HashSet<u128, RandomState>,
     /// Whether any of the generations has spans.
     pub(crate) has_spans: bool,
+    /// Whether cold generations, which were not read, may have further spans.
+    pub(crate) omits_cold: bool,
 }
 
 impl ExistingSpans {
+    pub(crate) fn is_empty(&self) -> bool {
+        self.span_hashes.is_empty()
+    }
+
     /// Returns whether an identical span is already stored.
     pub(crate) fn contains(&self, span: &SpanRecord) -> bool {
         self.traces.contains(&span.trace_id) && self.span_hashes.contains(&hash_span(span))

@@ -7,7 +7,7 @@ use axum::Json;
 use axum::body::Body;
 use axum::response::{IntoResponse, Response};
 use serde::{Deserialize, Serialize};
-use tricord_alert_routing::{Fingerprint, LabelMatcher, LabelSet, RouteTree, compare_alerts};
+use tricord_alert_routing::{Fingerprint, LabelMatcher, LabelSet, compare_alerts};
 use tricord_api::ApiError;
 use tricord_api::types::alertmanager::AlertmanagerTime;
 use tricord_model::{MatchOp, Matcher};
@@ -16,6 +16,7 @@ use tricord_runtime::{blocking, blocking_when};
 use super::request::{AlertmanagerError, compile_matchers, parse_filter};
 use crate::api::body::{AlertList, read_alerts_body};
 use crate::api::context::RequestContext;
+use crate::config::TenantConfig;
 use crate::error::Error;
 use crate::grouping::AlertGrouper;
 use crate::muting::MuteChecker;
@@ -52,6 +53,7 @@ impl From<PostedAlert> for IncomingAlert {
             annotations: convert(alert.annotations),
             starts_at_ms: AlertmanagerTime::to_optional_ms(alert.starts_at),
             ends_at_ms: AlertmanagerTime::to_optional_ms(alert.ends_at),
+            lifetime_ms: None,
             generator_url: alert.generator_url.unwrap_or_default(),
         }
     }
@@ -156,7 +158,7 @@ impl AlertFilter {
     fn select<'a>(
         &self,
         alert: &'a Alert,
-        routes: &'a RouteTree,
+        config: &'a TenantConfig,
         muting: &'a MuteChecker<'_>,
     ) -> Option<AlertView<'a>> {
         if !alert.is_firing || !self.matchers.iter().all(|matcher| matcher.matches(&alert.labels)) {
@@ -178,8 +180,8 @@ impl AlertFilter {
             ends_at: AlertmanagerTime(alert.ends_ms),
             updated_at: AlertmanagerTime(alert.updated_ms),
             generator_url: &alert.generator_url,
-            receivers: routes
-                .matching(&alert.labels)
+            receivers: config
+                .matching_routes(&alert.labels)
                 .into_iter()
                 .map(|route| ReceiverView { name: &route.receiver })
                 .collect(),
@@ -192,9 +194,9 @@ impl AlertFilter {
 pub(super) async fn list(context: RequestContext) -> Result<Response, AlertmanagerError> {
     let snapshot = context.tenant_handle()?.read().await?;
     blocking(move || {
-        let (filter, routes) = (AlertFilter::parse(&context)?, &snapshot.config.alertmanager.routes);
+        let (filter, config) = (AlertFilter::parse(&context)?, &snapshot.config);
         let muting = MuteChecker::new(&snapshot.state, &snapshot.config, snapshot.now_ms);
-        let alerts = snapshot.state.alerts.values().filter_map(|alert| filter.select(alert, routes, &muting));
+        let alerts = snapshot.state.alerts.values().filter_map(|alert| filter.select(alert, config, &muting));
         let alerts = alerts
             .filter(|alert| alert.receivers.iter().any(|receiver| filter.matches_receiver(receiver.name)));
         Ok(Json(alerts.collect::<Vec<_>>()).into_response())
@@ -206,9 +208,9 @@ pub(super) async fn list(context: RequestContext) -> Result<Response, Alertmanag
 pub(super) async fn list_groups(context: RequestContext) -> Result<Response, AlertmanagerError> {
     let snapshot = context.tenant_handle()?.read().await?;
     blocking(move || {
-        let (filter, config) = (AlertFilter::parse(&context)?, &snapshot.config.alertmanager);
+        let (filter, config) = (AlertFilter::parse(&context)?, &snapshot.config);
         let muting = MuteChecker::new(&snapshot.state, &snapshot.config, snapshot.now_ms);
-        let mut groups = AlertGrouper::default().group(&snapshot.state, &config.routes);
+        let mut groups = AlertGrouper::default().group(&snapshot.state, config);
         groups.sort_by(|a, b| {
             let (a, b) = (&a.identity, &b.identity);
             compare_group_labels(&a.labels, &b.labels)
@@ -217,15 +219,12 @@ pub(super) async fn list_groups(context: RequestContext) -> Result<Response, Ale
         let mut views = Vec::new();
         for group in &groups {
             let route = &group.identity.route;
-            let muted_by = group.identity.muted_by(&config.time_intervals, snapshot.now_ms);
+            let muted_by = group.identity.muted_by(&config.alertmanager.time_intervals, snapshot.now_ms);
             if !filter.matches_receiver(&route.receiver) || !filter.includes_muted && !muted_by.is_empty() {
                 continue;
             }
-            let mut alerts: Vec<_> = group
-                .alerts
-                .iter()
-                .filter_map(|alert| filter.select(alert, &config.routes, &muting))
-                .collect();
+            let mut alerts: Vec<_> =
+                group.alerts.iter().filter_map(|alert| filter.select(alert, config, &muting)).collect();
             alerts.sort_by(|a, b| compare_alerts(a.labels, b.labels));
             for alert in &mut alerts {
                 // Unlike the list of alerts, Alertmanager's groups list only the selected receivers, by name.

@@ -5,8 +5,8 @@ use std::cmp::Reverse;
 use tricord_api::ApiError;
 use tricord_api::types::incidents::omit_quotes_of_alert;
 use tricord_api::types::on_call::{
-    AcknowledgeRequest, OnCallPage, PageAlert, PageAlertStatus, PageChangeRequest, PageList, PageListParams,
-    PageState,
+    AcknowledgeParams, AcknowledgeRequest, OnCallPage, PageAlert, PageAlertStatus, PageChangeRequest,
+    PageList, PageListParams, PageState,
 };
 use tricord_model::format_timestamp;
 use tricord_receivers::NotifiedAlert;
@@ -64,14 +64,17 @@ pub(super) async fn get(call: ApiCall) -> ApiResult<OnCallPage> {
     .await
 }
 
-pub(super) async fn acknowledge(call: ApiCall<(), AcknowledgeRequest>) -> ApiResult<OnCallPage> {
+pub(super) async fn acknowledge(
+    call: ApiCall<AcknowledgeParams, AcknowledgeRequest>,
+) -> ApiResult<OnCallPage> {
     let handle = call.context.tenant_handle()?;
     let AcknowledgeRequest { by, duration } = call.body.read().await?;
     let actor = call.context.actor(by.as_deref());
     let duration_ms = duration.map(|duration| duration.as_millis().cast_signed());
+    let revision = call.params.revision.map(u64::cast_signed);
 
     let page = handle
-        .update(move |transaction| pages::acknowledge(transaction, &call.id, &actor, duration_ms))
+        .update(move |transaction| pages::acknowledge(transaction, &call.id, &actor, revision, duration_ms))
         .await?;
     success(render_page(&page))
 }
@@ -113,6 +116,7 @@ fn render_page(page: &Page) -> OnCallPage {
         alert_count: page.summary.alert_count,
         alertnames: page.summary.alertnames.clone(),
         opened_at: format_timestamp(page.opened_ms),
+        revision: (!page.progress.is_empty()).then_some(page.progress.revision.cast_unsigned()),
         step: page.step,
         next_escalation_at: page.deadline_ms.filter(|_| !page.is_muted).map(format_timestamp),
         is_muted: page.is_muted,

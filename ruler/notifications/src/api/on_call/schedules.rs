@@ -13,7 +13,7 @@ use tricord_model::format_timestamp;
 use uuid::Uuid;
 
 use super::params::{DAY_MS, future_range};
-use super::typed_handler::{ApiCall, ApiResult, render_state, success};
+use super::typed_handler::{ApiCall, ApiResult, render_with_overrides, success};
 use crate::operations::overrides::{add_override, delete_override};
 use crate::tenant::TenantSnapshot;
 
@@ -21,7 +21,7 @@ const MAX_RANGE_DAYS: i64 = 400;
 
 pub(super) async fn list(call: ApiCall<OnCallRangeParams>) -> ApiResult<ScheduleList> {
     let handle = call.context.tenant_handle()?;
-    render_state(&handle, move |snapshot| {
+    render_with_overrides(&handle, move |snapshot| {
         let range = future_range(&call.params, snapshot.now_ms)?;
         if range.end - range.start > MAX_RANGE_DAYS * DAY_MS {
             return Err(ApiError::bad_request(format!(

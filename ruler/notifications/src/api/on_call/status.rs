@@ -1,14 +1,13 @@
 //! Describes a tenant's receivers, people, hooks and chains, and sends test notifications.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::BTreeSet;
 
 use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use tricord_alert_routing::LabelSet;
 use tricord_api::types::on_call::{
     AlertRecipient, AlertRecipientList, AlertRecipientParams, EscalationChainStatus, EscalationChainStep,
-    HookStatus, IntegrationStatus, OnCallPerson, OnCallStatus, ReceiverStatus, ReceiverTestReport,
-    ReceiverTestRequest,
+    HookStatus, OnCallPerson, OnCallStatus, ReceiverTestReport, ReceiverTestRequest,
 };
 use tricord_api::{ApiError, Envelope};
 use tricord_auth::audit_detail;
@@ -17,11 +16,11 @@ use tricord_runtime::TokenRate;
 
 use super::params::LOOKAHEAD_MS;
 use super::schedules::render_gap;
-use super::typed_handler::{ApiCall, ApiResult, render_state, success};
+use super::typed_handler::{ApiCall, ApiResult, render_state, render_with_overrides, success};
 use crate::config::EscalationStep;
 use crate::dispatch::send_test;
 use crate::error::Error;
-use crate::state::Destination;
+use crate::health::{first_error, receiver_statuses};
 use crate::tenant::TenantSnapshot;
 
 /// The rate limit of test notifications, per tenant and process.
@@ -51,13 +50,13 @@ pub(super) async fn get(call: ApiCall) -> ApiResult<OnCallStatus> {
     let Some(handle) = call.context.state.notifier.tenant(&call.context.tenant()?) else {
         return success(OnCallStatus::default());
     };
-    render_state(&handle, |snapshot| {
+    render_with_overrides(&handle, |snapshot| {
         let people = snapshot.config.on_call.people.iter();
         let people = people
             .map(|(name, person)| OnCallPerson { name: name.clone(), receivers: person.receivers.clone() });
         Ok(OnCallStatus {
             enabled: true,
-            receivers: render_receivers(snapshot),
+            receivers: receiver_statuses(&snapshot.state, &snapshot.config, snapshot.now_ms),
             people: people.collect(),
             hooks: render_hooks(snapshot),
             chains: render_chains(snapshot),
@@ -75,18 +74,30 @@ pub(super) async fn find_recipients(call: ApiCall<AlertRecipientParams>) -> ApiR
         return success(AlertRecipientList { recipients: Vec::new() });
     };
 
-    let config = handle.config();
-    let routes = config.alertmanager.routes.matching(&labels);
-    let receivers: BTreeSet<&str> = routes.iter().map(|route| route.receiver.as_str()).collect();
+    render_state(&handle, move |snapshot| {
+        let config = &snapshot.config;
+        let routes = config.matching_routes(&labels);
+        let selected: BTreeSet<&str> = routes.iter().map(|route| route.receiver.as_str()).collect();
+        let statuses = receiver_statuses(&snapshot.state, config, snapshot.now_ms);
 
-    let recipients = receivers.into_iter().map(|receiver| AlertRecipient {
-        receiver: receiver.to_owned(),
-        integrations: config.integrations(receiver).iter().map(|one| one.kind().to_owned()).collect(),
-        is_unavailable: config.integrations(receiver).iter().any(|one| one.is_unavailable()),
-        chain: config.on_call.chain_for_receiver(receiver).map(str::to_owned),
-    });
-    let recipients = recipients.filter(|one| !one.integrations.is_empty() || one.chain.is_some());
-    success(AlertRecipientList { recipients: recipients.collect() })
+        let recipients =
+            statuses.iter().filter(|status| selected.contains(status.name.as_str())).map(|status| {
+                AlertRecipient {
+                    receiver: status.name.clone(),
+                    integrations: config
+                        .integrations(&status.name)
+                        .iter()
+                        .map(|one| one.kind().to_owned())
+                        .collect(),
+                    is_unavailable: first_error(status).is_some(),
+                    last_error: first_error(status).cloned(),
+                    chain: config.on_call.chain_for_receiver(&status.name).map(str::to_owned),
+                }
+            });
+        let recipients = recipients.filter(|one| !one.integrations.is_empty() || one.chain.is_some());
+        Ok(AlertRecipientList { recipients: recipients.collect() })
+    })
+    .await
 }
 
 /// Sends a test notification to a receiver or to the receivers of a person, and responds with the results.
@@ -123,32 +134,6 @@ pub(super) async fn test_receivers(
 
     let results = send_test(&handle, &receivers, &call.context.actor(request.by.as_deref())).await?;
     success(ReceiverTestReport { results })
-}
-
-/// Returns each integration with the number of its deliveries in the outbox, and the error of the newest one
-/// that has failed.
-fn render_receivers(snapshot: &TenantSnapshot) -> Vec<ReceiverStatus> {
-    let mut queues: HashMap<(&str, &str), (usize, Option<&str>)> = HashMap::new();
-    for delivery in snapshot.state.deliveries.values() {
-        if let Destination::Integration { receiver, name } = &delivery.destination {
-            let (pending, last_error) = queues.entry((receiver, name)).or_default();
-            *pending += 1;
-            *last_error = delivery.failure.as_ref().map(|failure| failure.message.as_str()).or(*last_error);
-        }
-    }
-    let receivers = snapshot.config.alertmanager.receivers.iter().map(|(name, receiver)| {
-        let integrations = receiver.integrations.iter().map(|integration| {
-            let (pending, last_error) =
-                queues.get(&(name.as_str(), integration.name())).copied().unwrap_or_default();
-            IntegrationStatus {
-                name: integration.name().to_owned(),
-                pending,
-                last_error: last_error.map(str::to_owned),
-            }
-        });
-        ReceiverStatus { name: name.clone(), integrations: integrations.collect() }
-    });
-    receivers.collect()
 }
 
 fn render_hooks(snapshot: &TenantSnapshot) -> Vec<HookStatus> {

@@ -16,6 +16,7 @@ use tricord_runtime::{blocking, blocking_when};
 
 use crate::api::body::read_small_body;
 use crate::api::context::{ApiState, RequestContext};
+use crate::operations::override_renames::{describe_conflicts, rename_overrides};
 use crate::tenant::{TenantHandle, TenantSnapshot};
 
 pub(super) const DETACHED_WARNING: &str = "the metadata service is unreachable, so this state may be stale";
@@ -80,4 +81,21 @@ pub(super) async fn render_state<R: Send + 'static>(
     let warning = snapshot.is_detached.then(|| DETACHED_WARNING.to_owned());
     let data = blocking(move || render(&snapshot)).await?;
     Ok(Envelope::new(data, Vec::from_iter(warning)))
+}
+
+/// Like [`render_state`], for data that depends on overrides. Warns about those that do not apply.
+pub(super) async fn render_with_overrides<R: Send + 'static>(
+    handle: &TenantHandle,
+    render: impl FnOnce(&TenantSnapshot) -> Result<R, ApiError> + Send + 'static,
+) -> ApiResult<R> {
+    let rendered = render_state(handle, move |snapshot| {
+        let mut snapshot = snapshot.clone();
+        rename_overrides(&mut snapshot.state, &snapshot.config);
+        let conflicts = describe_conflicts(&snapshot.state, &snapshot.config, snapshot.now_ms);
+        Ok((render(&snapshot)?, conflicts))
+    });
+
+    let Envelope { data: (data, conflicts), mut warnings, .. } = rendered.await?;
+    warnings.extend(conflicts);
+    Ok(Envelope::new(data, warnings))
 }

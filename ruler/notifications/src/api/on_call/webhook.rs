@@ -9,7 +9,7 @@ use tricord_receivers::NotifiedAlert;
 
 use super::typed_handler::{ApiCall, ApiResult, success};
 use crate::api::body::{AlertList, read_alerts_body};
-use crate::operations::pages::receive_webhook;
+use crate::operations::webhook_pages::{WebhookNotification, receive_webhook};
 use crate::state::GroupContent;
 
 #[derive(Deserialize)]
@@ -17,6 +17,8 @@ use crate::state::GroupContent;
 struct WebhookBody {
     group_key: String,
     receiver: Option<String>,
+    #[serde(rename = "externalURL")]
+    external_url: Option<String>,
     group_labels: Option<LabelSet>,
     alerts: AlertList<WebhookAlert>,
     truncated_alerts: Option<u32>,
@@ -37,12 +39,12 @@ struct WebhookAlert {
 impl WebhookAlert {
     /// The status decides whether the alert is firing, because the sender's clock may differ.
     fn into_notified(self, now_ms: i64) -> NotifiedAlert {
-        let time_ms = |time| AlertmanagerTime::to_optional_ms(time).unwrap_or(now_ms);
+        let ends_at_ms = AlertmanagerTime::to_optional_ms(self.ends_at).unwrap_or(now_ms);
         NotifiedAlert {
             labels: self.labels,
             annotations: self.annotations.unwrap_or_default(),
-            starts_at_ms: time_ms(self.starts_at),
-            ends_at_ms: (self.status == PageAlertStatus::Resolved).then(|| time_ms(self.ends_at)),
+            starts_at_ms: AlertmanagerTime::to_optional_ms(self.starts_at).unwrap_or(0),
+            ends_at_ms: (self.status == PageAlertStatus::Resolved).then_some(ends_at_ms),
             generator_url: self.generator_url.unwrap_or_default(),
         }
     }
@@ -59,9 +61,12 @@ pub(super) async fn receive(call: ApiCall<(), Opaque>) -> ApiResult<PageWebhookR
         alerts: alerts.into_iter().map(|alert| alert.into_notified(now_ms)).collect(),
         truncated_alerts: omitted + body.truncated_alerts.unwrap_or(0) as usize,
     };
-    let receiver = body.receiver.unwrap_or_default();
-    let page = handle
-        .update(move |transaction| receive_webhook(transaction, &chain, &receiver, content.clone()))
-        .await?;
+    let notification = WebhookNotification {
+        receiver: body.receiver.unwrap_or_default(),
+        sender: body.external_url.unwrap_or_default(),
+        content,
+    };
+    let page =
+        handle.update(move |transaction| receive_webhook(transaction, &chain, notification.clone())).await?;
     success(PageWebhookResult { page })
 }

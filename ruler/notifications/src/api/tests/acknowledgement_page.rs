@@ -14,6 +14,7 @@ fn link_path(tenant: &str, page: &str, secret: &str, ttl_ms: i64) -> String {
         tenant: Tenant::new(tenant).unwrap(),
         page: page.to_owned(),
         person: "first-responder".to_owned(),
+        revision: None,
         expires_ms: tricord_runtime::now_ms() + ttl_ms,
     };
     format!("/on-call/acknowledge?token={}", link.sign(&Secret(secret.to_owned())))

@@ -22,7 +22,7 @@ async fn webhook_opens_and_resolves_a_page() {
         "id": id, "state": "open", "source": "webhook", "chain": "default", "receiver": "external",
         "title": "Down", "labels": labels, "common_labels": labels, "alert_count": 3, "alertnames": ["Down"],
         "opened_at": page["opened_at"], "next_escalation_at": page["opened_at"], "step": 0, "is_muted": false,
-        "notified": [],
+        "notified": [], "revision": page["revision"].as_u64().unwrap(),
         "alerts": [{
             "labels": labels, "annotations": {}, "status": "firing", "starts_at": "2026-01-05T09:00:00Z",
             "generator_url": "http://example.com/graph",

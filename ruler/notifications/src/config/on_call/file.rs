@@ -93,6 +93,18 @@ struct StepConfig {
     wait: Option<HumanDuration>,
 }
 
+/// Returns the receivers that a file names. [`parse`] reports the errors of the file.
+pub(in crate::config) fn receiver_names(source: &ConfigSource) -> Vec<String> {
+    let file: OnCallFile = tricord_yaml::from_str(&source.text).unwrap_or_default();
+    let mut names: Vec<String> = file.people.into_values().flat_map(|person| person.receivers).collect();
+    for chain in file.escalation_chains.into_values() {
+        names.extend(chain.receivers);
+        names.extend(chain.steps.into_iter().flat_map(|step| step.receivers));
+        names.push(chain.fallback_receiver);
+    }
+    names
+}
+
 /// Converts the sections in dependency order, so that each can refer to the previous ones.
 pub(super) fn parse(source: &ConfigSource, receivers: &ReceiverMap) -> Result<OnCallConfig, String> {
     let file: Option<OnCallFile> =

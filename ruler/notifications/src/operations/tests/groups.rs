@@ -33,10 +33,12 @@ fn notifies_about_changes_and_repeats_and_leaves_no_records() {
 }
 
 #[test]
-fn alert_that_resolves_during_group_wait_is_only_recorded() {
+fn alert_that_resolves_during_group_wait_is_announced_and_then_resolved() {
     let mut holder = SimulatedHolder::new(CONFIG, "");
     holder.post_for("alertname=Down instance=a", 10);
-    assert_eq!(holder.deliver_at(30), NONE);
+    assert_eq!(holder.deliver_at(29), NONE);
+    assert_eq!(holder.deliver_at(30), ["team/webhook[0] +a", "team/webhook[1] +a"]);
+    assert_eq!(holder.deliver_at(330), ["team/webhook[0] -a"]);
     assert_eq!((holder.state.alerts.count(), holder.messages(EventKind::AlertResolved).len()), (0, 1));
 }
 

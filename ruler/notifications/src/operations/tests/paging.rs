@@ -5,8 +5,9 @@ use tricord_receivers::NotifiedAlert;
 
 use super::*;
 use crate::operations::overrides::add_override;
-use crate::operations::pages::{acknowledge, receive_webhook, resolve};
-use crate::state::GroupContent;
+use crate::operations::pages::{acknowledge, resolve};
+use crate::operations::webhook_pages::{WebhookNotification, receive_webhook};
+use crate::state::{GroupContent, Page, PageProgress};
 
 const ALERTMANAGER: &str = "
 route: {receiver: pager, group_by: [alertname], group_wait: 0s, group_interval: 1h}
@@ -39,7 +40,40 @@ const PRIMARY: &str = "{schedules: [weekend], wait: 1h}, {schedules: [primary], 
 
 fn acknowledge_page(holder: &mut SimulatedHolder) {
     let id = holder.state.active_pages.values().next().unwrap().id.clone();
-    holder.update(|transaction, _| acknowledge(transaction, &id, "first-responder", None)).unwrap();
+    holder.update(|transaction, _| acknowledge(transaction, &id, "first-responder", None, None)).unwrap();
+}
+
+/// Returns an alert of an external Alertmanager, which is firing for `+a` and resolved for `-a`.
+fn external_alert(text: &str) -> NotifiedAlert {
+    NotifiedAlert {
+        labels: labels(&format!("instance={}", &text[1..])),
+        ends_at_ms: text.starts_with('-').then_some(START_MS),
+        ..NotifiedAlert::default()
+    }
+}
+
+fn post_webhook(
+    holder: &mut SimulatedHolder,
+    group_key: &str,
+    sender: &str,
+    alerts: Vec<NotifiedAlert>,
+) -> Option<String> {
+    let notification = WebhookNotification {
+        sender: sender.to_owned(),
+        content: GroupContent { group_key: group_key.to_owned(), alerts, ..GroupContent::default() },
+        ..WebhookNotification::default()
+    };
+    holder.update(|transaction, _| receive_webhook(transaction, "default", notification)).unwrap()
+}
+
+/// Rewrites the active pages as release 0.3.0 does.
+fn drop_progress(holder: &mut SimulatedHolder) {
+    holder.update(|transaction, _| {
+        for (id, page) in transaction.state.active_pages.clone().iter() {
+            let page = Page { progress: PageProgress::default(), ..Page::clone(page) };
+            transaction.state.active_pages.put(id, page);
+        }
+    });
 }
 
 #[test]
@@ -59,6 +93,7 @@ fn escalates_to_whoever_is_on_call_at_each_step_and_reports_the_end() {
         comment: String::new(),
     };
     holder.update(|transaction, _| add_override(transaction, entry)).unwrap();
+    assert_eq!(holder.deliver_at(1), ["second/webhook[0] +a"], "the substitute has come on call");
     assert_eq!(holder.deliver_at(59), NONE);
     assert_eq!(holder.deliver_at(60), ["second/webhook[0] +a"]);
     assert_eq!(holder.deliver_at(120), ["fallback/webhook[0] +a"]);
@@ -84,6 +119,32 @@ fn acknowledgement_holds_until_it_expires_or_the_severity_rises() {
         holder.messages(EventKind::PageReopened),
         ["the acknowledgement expired", "the severity rose to critical"]
     );
+}
+
+#[test]
+fn title_of_an_open_page_describes_an_unacknowledged_alert() {
+    for is_acknowledged_first in [true, false] {
+        let mut holder = start(PRIMARY, "");
+        let alerts = ["+a", "+b"].map(|text| NotifiedAlert {
+            labels: labels(&format!("alertname=Down instance={}", &text[1..])),
+            annotations: labels(&format!("summary={}", &text[1..])),
+            ..external_alert(text)
+        });
+        post_webhook(&mut holder, "group", "east", alerts[..1].to_vec());
+        assert_eq!(holder.deliver_at(0).len(), 1);
+        if is_acknowledged_first {
+            acknowledge_page(&mut holder);
+        }
+
+        post_webhook(&mut holder, "group", "east", alerts.to_vec());
+        let page = Arc::clone(holder.state.active_pages.values().next().unwrap());
+        holder.tick_at(1);
+        let shown = Some(page.progress.announced_revision);
+        holder.update(|transaction, _| acknowledge(transaction, &page.id, "operator", shown, None)).unwrap();
+
+        holder.tick_at(2);
+        assert_eq!(holder.state.active_pages.values().next().unwrap().summary.title, "Down: b");
+    }
 }
 
 #[test]
@@ -132,21 +193,14 @@ fn hook_is_not_called_in_a_dry_run_or_without_a_quorum() {
 #[test]
 fn webhook_pages_end_by_notification_by_hand_or_by_timeout() {
     let mut holder = start(PRIMARY, "");
-    let post = |holder: &mut SimulatedHolder, instance: &str, ends_at_ms: Option<i64>| {
-        let alert = NotifiedAlert {
-            labels: labels(&format!("instance={instance}")),
-            ends_at_ms,
-            ..NotifiedAlert::default()
-        };
-        let content =
-            GroupContent { group_key: instance.to_owned(), alerts: vec![alert], ..GroupContent::default() };
-        holder.update(|transaction, _| receive_webhook(transaction, "default", "tricord", content)).unwrap()
+    let post = |holder: &mut SimulatedHolder, text: &str| {
+        post_webhook(holder, &text[1..], "", vec![external_alert(text)])
     };
-    let ids = ["a", "b", "c"].map(|instance| post(&mut holder, instance, None).unwrap());
-    assert_eq!(post(&mut holder, "a", None).as_ref(), Some(&ids[0]), "a repeat must not open another page");
+    let ids = ["+a", "+b", "+c"].map(|text| post(&mut holder, text).unwrap());
+    assert_eq!(post(&mut holder, "+a").as_ref(), Some(&ids[0]), "a repeat must not open another page");
     assert_eq!(holder.deliver_at(0).len(), 3);
-    post(&mut holder, "a", Some(START_MS));
-    assert_eq!(post(&mut holder, "a", Some(START_MS)), None);
+    post(&mut holder, "-a");
+    assert_eq!(post(&mut holder, "-a"), None);
     holder.update(|transaction, _| resolve(transaction, &ids[1], "operator")).unwrap();
     assert_eq!(holder.deliver_at(1), ["first/webhook[0] -a", "first/webhook[0] -b"]);
     assert_eq!(holder.deliver_at(26 * 3600), NONE);
@@ -154,13 +208,113 @@ fn webhook_pages_end_by_notification_by_hand_or_by_timeout() {
 }
 
 #[test]
-fn ended_chain_restarts_for_a_new_alert() {
-    let mut holder = start("{people: [substitute], wait: 1s}", "");
+fn replicas_of_an_alertmanager_share_their_alerts_and_sites_do_not() {
+    for (generators, west_fires, is_resolved) in [
+        (["", ""], false, true),
+        (["http://prometheus", "http://prometheus"], true, true),
+        (["http://east", "http://west"], true, false),
+        (["", ""], true, false),
+    ] {
+        let mut holder = start(PRIMARY, "");
+        let alerts = |text: &str, index: usize| {
+            vec![NotifiedAlert { generator_url: generators[index].to_owned(), ..external_alert(text) }]
+        };
+        post_webhook(&mut holder, "group", "east", alerts("+a", 0));
+        assert_eq!(holder.deliver_at(0).len(), 1);
+        if west_fires {
+            post_webhook(&mut holder, "group", "west", alerts("+a", 1));
+        }
+        assert_eq!(holder.deliver_at(1), NONE);
+
+        post_webhook(&mut holder, "group", "west", alerts("-a", 1));
+        assert_eq!(holder.state.active_pages.count() == 0, is_resolved, "{generators:?}");
+    }
+}
+
+#[test]
+fn new_alerts_are_batched_without_delaying_older_ones() {
+    let on_call = on_call_file("{people: [first-responder], wait: 1m}, {people: [substitute], wait: 1d}", "");
+    let mut holder = SimulatedHolder::new(&ALERTMANAGER.replace("1h", "5m"), &on_call);
     holder.fire("alertname=Down instance=a");
-    assert_eq!([0, 1, 2, 3].map(|second| holder.deliver_at(second).len()), [1, 1, 1, 0]);
-    holder.post_for("alertname=Down instance=a", 0);
+    assert_eq!(holder.deliver_at(0), ["first/webhook[0] +a"]);
     holder.fire("alertname=Down instance=b");
-    assert_eq!(holder.deliver_at(4), ["second/webhook[0] +b"]);
+    assert_eq!(holder.deliver_at(60), ["second/webhook[0] +a"]);
+
+    acknowledge_page(&mut holder);
+    holder.fire("alertname=Down instance=c");
+    assert_eq!(holder.deliver_at(299), NONE);
+    assert_eq!(holder.deliver_at(300), ["first/webhook[0] +b +c +a"]);
+    assert_eq!(holder.deliver_at(360), ["second/webhook[0] +b +c +a"]);
+}
+
+#[test]
+fn alert_that_ends_while_it_waits_is_announced_once() {
+    let mut holder = SimulatedHolder::new(&ALERTMANAGER.replace("0s", "10s"), &on_call_file(PRIMARY, ""));
+    holder.fire("alertname=Down instance=a");
+    holder.tick_at(1);
+    holder.post_for("alertname=Down instance=a", 0);
+    assert_eq!(holder.deliver_at(10), ["first/webhook[0] +a", "first/webhook[0] -a"]);
+
+    holder.tick_at(20);
+    holder.fire("alertname=Down instance=b");
+    assert_eq!(holder.deliver_at(30), ["first/webhook[0] +b"]);
+    acknowledge_page(&mut holder);
+    holder.tick_at(40);
+    holder.fire("alertname=Down instance=c");
+    holder.tick_at(41);
+    holder.post_for("alertname=Down instance=c", 0);
+    assert_eq!(holder.deliver_at(42), NONE);
+
+    holder.post_for("alertname=Down instance=b", 0);
+    assert_eq!(holder.deliver_at(43), ["first/webhook[0] +c", "first/webhook[0] -b -c"]);
+    assert_eq!(holder.deliver_at(10_000), NONE);
+}
+
+#[test]
+fn flapping_alert_pages_once_at_the_end_of_group_wait() {
+    let check = |respond: Option<fn(&mut SimulatedHolder)>, expected: &[&str]| {
+        let routes = ALERTMANAGER.replace("0s", "30s").replace("1h", "1m");
+        let mut holder = SimulatedHolder::new(&routes, &on_call_file(PRIMARY, ""));
+        if let Some(respond) = respond {
+            holder.fire("alertname=Down instance=a");
+            assert_eq!(holder.deliver_at(30).len(), 1);
+            respond(&mut holder);
+        }
+
+        for second in [100, 110, 120] {
+            assert_eq!(holder.deliver_at(second), NONE, "{expected:?}");
+            holder.fire("alertname=Down instance=b");
+            assert_eq!(holder.deliver_at(second + 5), NONE, "{expected:?}");
+            holder.post_for("alertname=Down instance=b", 0);
+        }
+        assert_eq!(holder.deliver_at(130), expected);
+    };
+
+    check(None, &["first/webhook[0] +b", "first/webhook[0] -b"]);
+    check(Some(acknowledge_page), &["first/webhook[0] +b +a"]);
+    check(Some(|holder| holder.silence("instance=a", 1000)), &["first/webhook[0] +b"]);
+}
+
+#[test]
+fn page_continues_from_the_fields_of_the_last_release() {
+    let mut holder = start(PRIMARY, "");
+    holder.fire("alertname=Down instance=a");
+    post_webhook(&mut holder, "group", "east", vec![external_alert("+b")]);
+    assert_eq!(holder.deliver_at(0).len(), 2);
+    for (second, expected) in [(59, 0), (60, 2), (120, 2), (3719, 0), (3720, 2)] {
+        drop_progress(&mut holder);
+        assert_eq!(holder.deliver_at(second).len(), expected, "at {second}");
+    }
+
+    drop_progress(&mut holder);
+    post_webhook(&mut holder, "group", "east", vec![external_alert("-b")]);
+    acknowledge_page(&mut holder);
+    assert_eq!(holder.deliver_at(4000), ["first/webhook[0] -b"]);
+
+    // That release would have let the acknowledgement cover the new alert.
+    drop_progress(&mut holder);
+    holder.fire("alertname=Down instance=c");
+    assert_eq!(holder.deliver_at(4001), ["first/webhook[0] +c +a"]);
 }
 
 #[test]
@@ -168,6 +322,22 @@ fn more_due_pages_than_fit_into_one_commit_all_escalate() {
     let mut holder = start(PRIMARY, "");
     (0..600).for_each(|index| holder.fire(&format!("alertname={index} instance=a")));
     assert_eq!([0, 60].map(|second| holder.deliver_at(second).len()), [600, 600]);
+}
+
+#[test]
+fn webhook_page_cannot_outgrow_a_commit() {
+    let mut holder = start(PRIMARY, "");
+    let are_accepted = ["east", "west"].map(|site| {
+        let alerts = (0..11_000).map(|index| external_alert(&format!("+{site}-{index}"))).collect();
+        let notification = WebhookNotification {
+            sender: site.to_owned(),
+            content: GroupContent { group_key: "group".to_owned(), alerts, ..GroupContent::default() },
+            ..WebhookNotification::default()
+        };
+        holder.update(|transaction, _| receive_webhook(transaction, "default", notification)).is_ok()
+    });
+    assert_eq!(are_accepted, [true, false]);
+    assert_eq!(holder.deliver_at(0).len(), 1);
 }
 
 #[test]

@@ -25,6 +25,15 @@ parameters! {
     }
 }
 
+parameters! {
+    /// Selects the alerts of a page to acknowledge.
+    pub struct AcknowledgeParams {
+        /// The `revision` of the page that the responder has seen. By default, the acknowledgement covers the alerts
+        /// of the responder's last notification.
+        pub revision: Option<u64>,
+    }
+}
+
 /// Acknowledges a page.
 #[derive(Debug, Serialize, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
@@ -67,6 +76,9 @@ pub struct OnCallPage {
     pub alert_count: usize,
     pub alertnames: Vec<String>,
     pub opened_at: String,
+    /// Increases when alerts join an active page. An acknowledgement with this value covers the current alerts.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub revision: Option<u64>,
     /// The number of steps that have notified someone or called a hook.
     pub step: usize,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -125,6 +137,14 @@ pub struct PageRecipient {
     pub receiver: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub person: Option<String>,
+}
+
+impl PageRecipient {
+    /// Returns the person, or the receiver if the step names one.
+    #[must_use]
+    pub fn name(&self) -> &str {
+        self.person.as_deref().unwrap_or(&self.receiver)
+    }
 }
 
 /// An alert of a page.

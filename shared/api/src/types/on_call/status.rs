@@ -29,7 +29,7 @@ pub struct ReceiverStatus {
 pub struct IntegrationStatus {
     pub name: String,
     pub pending: usize,
-    /// The error of the newest pending notification that has failed.
+    /// The reason why notifications are failing or late.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub last_error: Option<String>,
 }

@@ -160,12 +160,18 @@ impl SpanAggregator {
             return self.add_rows_individually(columns, rows);
         };
 
-        let starts = columns.start_times(rows)?;
+        let mut times = columns.start_times(rows)?;
+        if self.is_by_end {
+            for (time_ns, duration_ns) in times.iter_mut().zip(columns.durations(rows)?) {
+                *time_ns = time_ns.saturating_add(duration_ns);
+            }
+        }
+
         let weights = if self.is_weighted { columns.weights(rows)? } else { None };
         let mut indexes_by_code = vec![UNRESOLVED; groups.code_count];
         let mut step_cache = StepCache::default();
 
-        for (index, (time_ns, code)) in starts.iter().zip(&groups.codes).enumerate() {
+        for (index, (time_ns, code)) in times.iter().zip(&groups.codes).enumerate() {
             let Some(step) = step_cache.step_index(&self.grid, *time_ns) else { continue };
             let Some((value, bucket)) = self.measurement(&measured, index) else { continue };
 
@@ -175,7 +181,7 @@ impl SpanAggregator {
         }
 
         if self.max_exemplars > 0 {
-            self.offer_exemplars(columns, rows, &starts, (&groups, &measured))?;
+            self.offer_exemplars(columns, rows, &times, (&groups, &measured))?;
         }
         Ok(())
     }

@@ -41,7 +41,8 @@ impl SpanAggregator {
             self.measured.as_ref().is_some_and(|expr| !expr.as_attribute().is_some_and(is_duration));
         let is_weighted_count =
             self.kind == StateKind::Counts && self.comparison.is_none() && self.is_weighted;
-        if !is_weighted_count || self.is_precise || self.max_exemplars > 0 || measures_other_attribute {
+        let needs_exact_durations = self.is_precise || self.is_by_end;
+        if !is_weighted_count || needs_exact_durations || self.max_exemplars > 0 || measures_other_attribute {
             return None;
         }
         let mut referenced = BTreeSet::new();

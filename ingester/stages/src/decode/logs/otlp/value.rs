@@ -114,18 +114,37 @@ fn value_to_text<'a>(
         AnyValueRef::Bool(value) => FieldText::Borrowed(if value { "true" } else { "false" }),
         AnyValueRef::Int(value) => fields.write_display(value),
         AnyValueRef::Double(value) => fields.write_text(|out| out.push_str(&format_float(value))),
-        AnyValueRef::Bytes(bytes) => fields.write_text(|out| BASE64_STANDARD.encode_string(bytes, out)),
+        AnyValueRef::Bytes(bytes) => {
+            let mut base64 = std::mem::take(&mut fields.base64);
+            let text = fields.write_text(|out| write_base64(bytes, out, &mut base64));
+            fields.base64 = base64;
+            text
+        }
         AnyValueRef::List(_) | AnyValueRef::Map(_) => {
             let mut result = Ok(());
-            let text = fields.write_text(|out| result = write_json(value, MAX_DEPTH, out));
+            let mut base64 = std::mem::take(&mut fields.base64);
+            let text = fields.write_text(|out| result = write_json(value, MAX_DEPTH, out, &mut base64));
+            fields.base64 = base64;
             result?;
             text
         }
     })
 }
 
+/// Appends `bytes` to `out`, the buffer of the record's fields, and adds their text to `base64`.
+fn write_base64(bytes: &[u8], out: &mut String, base64: &mut Vec<FieldText<'_>>) {
+    let start = out.len();
+    BASE64_STANDARD.encode_string(bytes, out);
+    base64.extend((!bytes.is_empty()).then_some(FieldText::Buffered(start, out.len())));
+}
+
 /// Appends a value as JSON, with map keys sorted.
-fn write_json(value: AnyValueRef<'_>, max_depth: u32, out: &mut String) -> Result<(), WireError> {
+fn write_json(
+    value: AnyValueRef<'_>,
+    max_depth: u32,
+    out: &mut String,
+    base64: &mut Vec<FieldText<'_>>,
+) -> Result<(), WireError> {
     let remaining_depth = || max_depth.checked_sub(1).ok_or(WireError::TooDeep(MAX_DEPTH));
     match value {
         AnyValueRef::Text(text) => push_quoted(text, out),
@@ -134,7 +153,11 @@ fn write_json(value: AnyValueRef<'_>, max_depth: u32, out: &mut String) -> Resul
         AnyValueRef::Double(value) if value.is_finite() => out.push_str(&format_float(value)),
         // JSON has no infinity and no NaN.
         AnyValueRef::Empty | AnyValueRef::Double(_) => out.push_str("null"),
-        AnyValueRef::Bytes(bytes) => push_quoted(&BASE64_STANDARD.encode(bytes), out),
+        AnyValueRef::Bytes(bytes) => {
+            out.push('"');
+            write_base64(bytes, out, base64);
+            out.push('"');
+        }
         AnyValueRef::List(values) => {
             let mut message = protobuf::ProtoFields(values);
             let remaining_depth = remaining_depth()?;
@@ -144,7 +167,7 @@ fn write_json(value: AnyValueRef<'_>, max_depth: u32, out: &mut String) -> Resul
             while let Some((number, field)) = message.try_next()? {
                 if number == 1 {
                     out.push_str(if out.len() > start { "," } else { "" });
-                    write_json(decode_any_value(field.try_bytes(number)?)?, remaining_depth, out)?;
+                    write_json(decode_any_value(field.try_bytes(number)?)?, remaining_depth, out, base64)?;
                 }
             }
             out.push(']');
@@ -166,7 +189,7 @@ fn write_json(value: AnyValueRef<'_>, max_depth: u32, out: &mut String) -> Resul
                 out.push_str(if index > 0 { "," } else { "" });
                 push_quoted(key, out);
                 out.push(':');
-                write_json(decode_any_value(value)?, remaining_depth, out)?;
+                write_json(decode_any_value(value)?, remaining_depth, out, base64)?;
             }
             out.push('}');
         }

@@ -131,6 +131,34 @@ fn future_syslog_timestamps_are_replaced_with_the_arrival_time() {
 }
 
 #[test]
+fn syslog_timestamps_of_other_time_zones_are_replaced_with_the_arrival_time() {
+    const STREAM: &str = "app_name=app hostname=web service_name=app";
+    let message = |timestamp: &str| format!("<14>{timestamp} web app: text");
+
+    for timestamp in
+        ["Dec 31 17:00:00", "Dec 31 16:56:00", "Dec 31 20:30:10", "Jan  1 00:00:00", "2025-12-31T17:00:00"]
+    {
+        let metadata =
+            format!("detected_level=info facility=user original_timestamp={timestamp} severity=info");
+        check_syslog(&message(timestamp), STREAM, NOW, "text", &metadata);
+    }
+
+    // Delayed messages keep their time.
+    for (timestamp, age_minutes) in
+        [("Jan  1 00:56:00", 4), ("Dec 31 23:30:00", 90), ("2025-12-31T17:00:00Z", 420)]
+    {
+        let time_ns = NOW - age_minutes * 60_000_000_000;
+        check_syslog(
+            &message(timestamp),
+            STREAM,
+            time_ns,
+            "text",
+            "detected_level=info facility=user severity=info",
+        );
+    }
+}
+
+#[test]
 fn second_syslog_write_has_only_rejected_messages() {
     let now_ms = NOW / 1_000_000;
     let mut decoder = syslog::SyslogDecoder::for_rejected(now_ms - 3_600_000..=now_ms + 600_000);

@@ -104,7 +104,7 @@ function RollbackDialog({
     >
       <p>
         {previous_revision === null
-          ? "The policy has no earlier revision, so its agents get the next matching policy or keep their configuration."
+          ? "The policy has no earlier revision that worked, so its agents get the next matching policy or keep their configuration."
           : `Agents with revision ${revision} return to revision ${previous_revision}.`}
       </p>
     </ChangeDialog>

@@ -5,7 +5,7 @@ import { BellRing } from "lucide-react";
 import type { ReactNode } from "react";
 import { type ApiResponse, fetchApi, type RequestOptions } from "../../api/client";
 import type { AlertRecipient, AlertRecipientList } from "../../api/generated";
-import { ON_CALL_PATH } from "../../api/onCall";
+import { ALERTMANAGERS_REQUEST, ON_CALL_PATH } from "../../api/onCall";
 import { useApi } from "../../api/useApi";
 import { Button } from "../../components/Button";
 import { Notice } from "../../components/status";
@@ -14,7 +14,6 @@ import { useDebounced } from "../../lib/useDebounced";
 import { describeLabels } from "../metrics/legend";
 import { MAX_RECENT_SERIES, type RecentSeries } from "./useRecentSeries";
 
-const ALERTMANAGERS_REQUEST = { path: "/api/v1/alertmanagers" };
 const RECIPIENTS_PATH = `${ON_CALL_PATH}/recipients`;
 const ROUTING_DELAY_MS = 300;
 
@@ -48,9 +47,9 @@ async function routeSeries(input: string, options: RequestOptions): Promise<ApiR
   return { data: { input, series }, warnings: [], durationMs: performance.now() - startMs };
 }
 
-function describeRecipient({ receiver, integrations, chain }: AlertRecipient): string {
+function describeRecipient({ receiver, integrations, chain, is_unavailable }: AlertRecipient): string {
   const channels = [...new Set(integrations), ...(chain ? [`escalation chain ${chain}`] : [])];
-  return `${receiver} (${channels.join(", ")})`;
+  return `${receiver} (${channels.join(", ")})${is_unavailable ? " if it recovers" : ""}`;
 }
 
 /** Groups the series by the names of their recipients, which are an empty string for nobody. */
@@ -131,9 +130,14 @@ export function AlertRecipients({ labels, recent, onAddReceiver }: AlertRecipien
     <>
       {failing && (
         <Notice tone="error">
-          Notifications to {failing.receiver} will fail. On-call &gt; Receivers has the reason.
+          Notifications to {failing.receiver} are failing: {failing.last_error ?? "see On-call > Receivers"}
         </Notice>
       )}
+      {external.response.warnings.map((warning) => (
+        <Notice key={warning} tone="error">
+          Tricord {warning}.
+        </Notice>
+      ))}
       <Notice
         tone={hasGap ? "warning" : "neutral"}
         icon={hasGap ? undefined : BellRing}

@@ -21,6 +21,7 @@ import { useTenant } from "../../state/session";
 import { useAutoRefresh } from "../../state/timeRange";
 import { screenHref, setParams, useChoiceParam, useParam } from "../../state/url";
 import { ActionHost } from "../on-call/ActionHost";
+import { DeliveryWarning } from "../on-call/DeliveryWarning";
 import { isBurningFast, SLOS_PATH } from "../slos/slos";
 import { AlertTable } from "./AlertTable";
 import { CreateAlertButton } from "./CreateAlertButton";
@@ -72,6 +73,7 @@ export default function AlertsScreen(): ReactElement {
 
   return (
     <Screen title="Alerts">
+      <DeliveryWarning />
       {!hasNoRules && (
         <div className="alerts-filters row wrap">
           <SearchInput

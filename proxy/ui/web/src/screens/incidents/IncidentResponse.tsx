@@ -11,6 +11,7 @@ import { useChange } from "../../components/ChangeDialog";
 import { TextField } from "../../components/inputs";
 import { pluralize } from "../../lib/format";
 import { useTenant } from "../../state/session";
+import { setParams } from "../../state/url";
 import { confirmation, showDialog } from "../on-call/dialogs";
 import { showFailure } from "../on-call/PageActions";
 import { ActionButton, ActionDialog, useResponderName } from "../on-call/responder";
@@ -19,12 +20,12 @@ import { acknowledgePages } from "./incidentPages";
 export function IncidentResponse(props: { incident: Incident; pages: readonly OnCallPage[] }): ReactElement {
   const { incident, pages } = props;
   const isOpen = incident.status === "open";
-  const openPages = pages.filter(({ state }) => state === "open").length;
-  const needsAcknowledgement = isOpen && (incident.acknowledged_by === undefined || openPages > 0);
+  const open = pages.filter(({ state }) => state === "open");
+  const needsAcknowledgement = isOpen && (incident.acknowledged_by === undefined || open.length > 0);
 
   return (
     <>
-      {needsAcknowledgement && <AcknowledgeButton incident={incident} openPages={openPages} />}
+      {needsAcknowledgement && <AcknowledgeButton incident={incident} pages={open} />}
       <ActionButton icon={UserRound} onPress={() => showDialog(<AssignDialog incident={incident} />)}>
         Assign
       </ActionButton>
@@ -46,32 +47,42 @@ function describeOutcome({ acknowledged_by: by }: Incident, openPages: number): 
 }
 
 /** Acknowledges with one press if the name of the responder is known. */
-function AcknowledgeButton({ incident, openPages }: { incident: Incident; openPages: number }): ReactElement {
+function AcknowledgeButton({ incident, pages }: { incident: Incident; pages: OnCallPage[] }): ReactElement {
+  const openPages = pages.length;
   const name = useResponderName();
   const tenant = useTenant();
   const outcome = useRef("");
-  const change = useChange(() => confirmation.set(outcome.current));
+  const skippedPageId = useRef<string>(undefined);
+  const showOutcome = (): string => {
+    if (skippedPageId.current) setParams({ page: skippedPageId.current });
+    return outcome.current;
+  };
+  const change = useChange(() => confirmation.set(showOutcome()));
   const path = incidentPath(incident.id);
 
-  // The pages come first, so that an acknowledged incident never has a page that still escalates.
+  // The pages come first, so that an acknowledged incident never has a page of its own that still escalates.
   const acknowledge = (by: string) => async (): Promise<ApiRequest> => {
-    const count = await acknowledgePages(incident, by, tenant);
+    const { acknowledged, skipped } = await acknowledgePages(incident, pages, by, tenant);
 
     // Another responder may have been faster, in which case the server changes nothing.
     const current = await fetchApi<Incident>({ path }, { tenant });
-    outcome.current = describeOutcome(current.data, count);
+    outcome.current = describeOutcome(current.data, acknowledged.length);
+    if (skipped.length > 0)
+      outcome.current += `. Still open, with other alerts: ${pluralize(skipped.length, "page")}`;
+    skippedPageId.current = skipped[0]?.id;
     return { path: `${path}/acknowledge`, method: "POST", json: { by } };
   };
   const dialog = (
     <ActionDialog
       title="Acknowledge the incident"
       submitLabel="Acknowledge"
-      successMessage={() => outcome.current}
+      successMessage={showOutcome}
       request={acknowledge}
     >
       <p>
         This shows others that you handle the incident.
-        {openPages > 0 && ` It also stops the escalation of ${pluralize(openPages, "page")}.`}
+        {openPages > 0 &&
+          ` It also stops the escalation of ${pluralize(openPages, "page")}, except any with other alerts.`}
       </p>
     </ActionDialog>
   );

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { test } from "node:test";
 import type { Incident, IncidentEventKind, OnCallPage } from "../../api/generated";
 import type { Labels } from "../../lib/format";
-import { selectIncidentPages } from "../on-call/pages";
+import { hasOnlyIncidentAlerts, selectIncidentPages } from "../on-call/pages";
 import { incidentFacts, toExplanation, toIncidentMarker } from "./incidents";
 import { type TimelineEntry, toTimelineEntry } from "./timeline";
 
@@ -98,4 +98,27 @@ test("an incident has the pages of its alerts and of its own notification", () =
 test("the marker of an ingestion outage does not name its pipeline", () => {
   const cause = { kind: "ingestion_outage", entity: { name: "all signals" } };
   assert.equal(toIncidentMarker({ onset: 600, cause } as Incident).label, "Ingestion outage");
+});
+
+test("acknowledging an incident skips the pages that have other alerts", () => {
+  const cart = { alertname: "Errors", service: "cart" };
+  const search = { ...cart, service: "search" };
+  const own = { alertname: "TricordIncident", incident_id: "a", severity: "critical", entity: "db" };
+  const incident = createIncident({ id: "a", severity: "critical", alerts: [{ labels: cart }] });
+
+  function check(firing: Labels[], isCovered: boolean, fields = {}): void {
+    const alerts = [
+      ...firing.map((labels) => ({ labels, status: "firing" })),
+      { labels: search, status: "resolved" },
+    ];
+    const page = { alerts, alert_count: alerts.length, ...fields } as OnCallPage;
+    assert.equal(hasOnlyIncidentAlerts(page, incident), isCovered);
+  }
+
+  check([cart, own], true);
+  check([{ ...cart, cluster: "eu" }], true, { common_labels: { cluster: "eu" } });
+  check([cart, search], false);
+  check([cart, { ...cart, instance: "b" }], false);
+  check([own, { ...own, incident_id: "b" }], false);
+  check([cart], false, { alert_count: 3 });
 });

@@ -135,8 +135,9 @@ export function describeEndpoint({ service, endpoint }: AffectedEndpoint): strin
 }
 
 /** Returns a text such as `11% fail, 250 ms slower`. */
-export function describeHarm({ failed_share, added_seconds }: AffectedEndpoint): string {
-  const failures = failed_share > 0 && `${formatPercent(failed_share)} fail`;
+export function describeHarm({ failed_share, missing_share, added_seconds }: AffectedEndpoint): string {
+  const verbs = [missing_share < failed_share && "fail", missing_share > 0 && "are missing"].filter(Boolean);
+  const failures = failed_share > 0 && `${formatPercent(failed_share)} ${verbs.join(" or ")}`;
   const delay = added_seconds > 0 && `${formatSeconds(added_seconds)} slower`;
   return [failures, delay].filter(Boolean).join(", ") || "barely affected";
 }

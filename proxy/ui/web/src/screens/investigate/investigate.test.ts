@@ -88,10 +88,12 @@ test("only the final next step is removed from a summary", () => {
 });
 
 test("the harm to an endpoint omits what is zero", () => {
-  function check(failed_share: number, added_seconds: number, expected: string): void {
-    assert.equal(describeHarm({ service: "web", failed_share, added_seconds }), expected);
+  function check(failed_share: number, added_seconds: number, expected: string, missing_share = 0): void {
+    assert.equal(describeHarm({ service: "web", failed_share, missing_share, added_seconds }), expected);
   }
   check(0.11, 0, "11% fail");
+  check(0.11, 0, "11% are missing", 0.11);
+  check(0.11, 0, "11% fail or are missing", 0.05);
   check(0, 0.25, "250 ms slower");
   check(0.11, 0.25, "11% fail, 250 ms slower");
 });

@@ -71,11 +71,11 @@ export default function LogsScreen(): ReactElement {
   const q = useParam("q").trim();
   const searchParam = useParam("search").trim();
   const search = q ? "" : searchParam;
-  const { result, lookup } = useLogSearch(search);
+  const isLive = useParam("live") !== "";
+  const { result, lookup } = useLogSearch(search, isLive);
   const compiled = result instanceof SearchError ? undefined : result;
   const query = search ? compiled?.query : toLogQuery(q);
 
-  const isLive = useParam("live") !== "";
   const isMetric = query !== undefined && isMetricQuery("logql", query);
   return (
     <Screen title="Logs" className="logs-screen">

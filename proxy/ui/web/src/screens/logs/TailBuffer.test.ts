@@ -18,7 +18,7 @@ function fill(objects: (LogRecord | TailStatus)[], buffer = new TailBuffer()): T
   return buffer;
 }
 
-test("discards the lines that a resumed tail repeats, and sorts late lines", () => {
+test("discards the lines that a resumed tail repeats, and lists late lines first", () => {
   const buffer = fill([record(1), record(2), record(4), { resume: "r", resume_timestamp: timestamp(2) }]);
   buffer.snapshot();
   const { records, received } = fill(
@@ -27,7 +27,7 @@ test("discards the lines that a resumed tail repeats, and sorts late lines", () 
   ).snapshot();
   assert.deepEqual(
     [records.map(({ line }) => line), received, buffer.resume],
-    [["4", "3", "2", "1"], 4, "r"],
+    [["3", "4", "2", "1"], 4, "r"],
   );
 });
 
@@ -42,6 +42,7 @@ test("keeps the newest lines within its limits", () => {
 test("a checkpoint clears a warning, but not the period of dropped lines", () => {
   const buffer = fill([{ resume: "a", dropped: { start: "1", end: "2" } }, { warning: "shard 3" }, {}]);
   assert.equal(buffer.snapshot().warning, "shard 3");
-  const { warning, dropped } = fill([{ resume: "b", dropped: { start: "5", end: "6" } }], buffer).snapshot();
+  fill([{ dropped: { start: "5", end: "6" } }], buffer);
+  const { warning, dropped } = fill([{ resume: "b", dropped: { start: "3", end: "4" } }], buffer).snapshot();
   assert.deepEqual([warning, dropped], [undefined, { start: "1", end: "6" }]);
 });

@@ -16,7 +16,7 @@ export interface TailStatus {
 }
 
 export interface TailSnapshot {
-  /** The newest line comes first. */
+  /** The line that arrived last comes first, however old its timestamp is. */
   records: readonly LogRecord[];
   /** The number of lines received so far, including those that no longer fit. */
   received: number;
@@ -42,7 +42,11 @@ export class TailBuffer {
     const { resume, resume_timestamp: resumeTimestamp = "", warning, dropped } = object;
     if (resume || warning) this.state = { ...this.state, warning };
     if (dropped) {
-      this.state = { ...this.state, dropped: { ...dropped, start: (this.state.dropped ?? dropped).start } };
+      // A period of late lines can precede the periods that were reported earlier.
+      const earlier = this.state.dropped ?? dropped;
+      const [start = ""] = [earlier.start, dropped.start].sort();
+      const [, end = ""] = [earlier.end, dropped.end].sort();
+      this.state = { ...this.state, dropped: { start, end } };
     }
     this.resume = resume ?? this.resume;
     for (const [cursor, timestamp] of this.seen) if (timestamp < resumeTimestamp) this.seen.delete(cursor);
@@ -51,13 +55,9 @@ export class TailBuffer {
   /** Returns the current state, which keeps its identity until something arrives. */
   snapshot(): TailSnapshot {
     if (this.pending.length === 0) return this.state;
-    // Late lines arrive out of order.
-    const sorted = [...this.pending.reverse(), ...this.state.records].sort(
-      (a, b) => Number(a.timestamp < b.timestamp) - Number(a.timestamp > b.timestamp),
-    );
     const records: LogRecord[] = [];
     let characters = 0;
-    for (const record of sorted) {
+    for (const record of [...this.pending.reverse(), ...this.state.records]) {
       if (records.length === MAX_TAIL_LINES || characters > MAX_TAIL_CHARACTERS) break;
       records.push(record);
       characters += record.line.length;

@@ -119,7 +119,7 @@ export function compileWithoutLookup(search: string): string | undefined {
 }
 
 /** An empty search has no result. */
-export function useLogSearch(search: string): LogSearch {
+export function useLogSearch(search: string, isLive = false): LogSearch {
   const range = nanosParams(useTimeRange());
   const plan = useMemo(() => (search ? catchSearchError(() => planLookup(search)) : undefined), [search]);
   const needed = plan instanceof SearchError || !plan?.names.length ? undefined : plan;
@@ -133,8 +133,9 @@ export function useLogSearch(search: string): LogSearch {
   const located = lookup.response?.data.search === search ? lookup.response.data.locations : undefined;
   const locations = needed ? located : KNOWN_LOCATIONS;
   const result = useMemo(
-    () => (search && locations ? catchSearchError(() => compileSearch(search, locations)) : undefined),
-    [search, locations],
+    () =>
+      search && locations ? catchSearchError(() => compileSearch(search, locations, isLive)) : undefined,
+    [search, locations, isLive],
   );
   return { result, lookup: located ? lookup : { ...lookup, response: undefined } };
 }

@@ -17,6 +17,7 @@ import { AddEntryButton } from "../setup/buttons";
 import { RECEIVERS, useSetupList } from "../setup/sections";
 import { ActionHost } from "./ActionHost";
 import { parseFragment } from "./alertmanagerLinks";
+import { DeliveryWarning } from "./DeliveryWarning";
 import { GroupsTab } from "./GroupsTab";
 import { HistoryTab } from "./HistoryTab";
 import { NoiseTab } from "./NoiseTab";
@@ -87,6 +88,7 @@ function Tabs({
         <ResponderMenu />
       </div>
       <PermissionNotice />
+      {tab !== "receivers" && <DeliveryWarning />}
       {tab === "pages" && <PagesTab status={status} active={active} />}
       {tab === "groups" && <GroupsTab status={status} />}
       {tab === "silences" && <SilencesTab />}
@@ -118,7 +120,8 @@ function TenantChoice({ tenants }: { tenants: readonly string[] }): ReactElement
 function NotConfigured(): ReactElement {
   const tenant = useTenant();
   const prefix = tenant === "default" ? "" : `${tenant}@`;
-  const flags = `--alertmanager-config ${prefix}alertmanager.yaml\n--on-call-config ${prefix}on-call.yaml`;
+  const onCallFlag = `--on-call-config ${prefix}on-call.yaml`;
+  const flags = `--alertmanager-config ${prefix}alertmanager.yaml\n${onCallFlag}`;
   const stored = useSetupList(RECEIVERS).response?.data;
   if (stored && !stored.read_only_reason) {
     const showReceivers = (): void => openHref(tabHref("receivers"));
@@ -128,7 +131,7 @@ function NotConfigured(): ReactElement {
     return (
       <EmptyState icon={Siren} title="Nobody is notified yet" action={button}>
         Send alerts and incidents to Slack, email, PagerDuty or another service. For escalation chains and
-        schedules, start Tricord with <code>{flags}</code>.
+        schedules, start Tricord with <code>{onCallFlag}</code>.
       </EmptyState>
     );
   }

@@ -38,7 +38,9 @@ function pageRequest(
   action: "acknowledge" | "unacknowledge" | "resolve",
   json: object,
 ): ApiRequest {
-  return { path: `${pagePath(page.id)}/${action}`, method: "POST", json };
+  // The revision limits an acknowledgement to the alerts that the screen shows.
+  const params = action === "acknowledge" ? { revision: page.revision } : undefined;
+  return { path: `${pagePath(page.id)}/${action}`, params, method: "POST", json };
 }
 
 export function PageActions({ page }: { page: OnCallPage }): ReactElement {
@@ -81,7 +83,8 @@ export function PageActions({ page }: { page: OnCallPage }): ReactElement {
 }
 
 /** The server keeps an earlier acknowledgement, which the screen may not have shown yet. */
-function confirmAcknowledgement({ acknowledged_by }: OnCallPage, by: string): string {
+function confirmAcknowledgement({ acknowledged_by, state }: OnCallPage, by: string): string {
+  if (state === "open") return "The page has new alerts, which keep escalating";
   return acknowledged_by && acknowledged_by !== by
     ? `Already acknowledged by ${acknowledged_by}`
     : "Page acknowledged";
@@ -158,7 +161,7 @@ function AcknowledgeDialog({ page }: { page: OnCallPage }): ReactElement {
       />
       <p>
         <strong>{clip(page.title, MAX_TITLE_LENGTH)}</strong> stops escalating until the acknowledgement
-        expires or the severity rises.
+        expires or another alert fires.
       </p>
     </ActionDialog>
   );

@@ -7,12 +7,12 @@ import { ON_CALL_PATH } from "../../api/onCall";
 import { type ApiQuery, useLiveApi } from "../../api/useApi";
 import { Link } from "../../components/Link";
 import { QueryPanel } from "../../components/Panel";
-import { EmptyState, Notice } from "../../components/status";
+import { EmptyState } from "../../components/status";
 import { formatCount } from "../../lib/format";
 import { Item, ItemList } from "./display";
 import { PageActions } from "./PageActions";
 import { PageLink, PageSummary } from "./PageSummary";
-import { findFailingReceivers, sortActivePages } from "./pages";
+import { sortActivePages } from "./pages";
 import { CurrentShift, SCHEDULES_REQUEST } from "./SchedulesTab";
 import { tabHref } from "./tabs";
 
@@ -36,7 +36,6 @@ export function PagesTab({
   const activePages = useMemo(() => sortActivePages(activeList?.pages ?? []), [activeList]);
   return (
     <>
-      <DeliveryWarning status={status} />
       <QueryPanel title="Active pages" note={describeCount(activeList)} query={active} isFlush>
         {() => {
           if (activePages.length > 0) return <PageItems pages={activePages} />;
@@ -77,19 +76,6 @@ function PageItems({
         </Item>
       )}
     </ItemList>
-  );
-}
-
-function DeliveryWarning({ status }: { status: OnCallStatus }): ReactNode {
-  const failing = findFailingReceivers(status);
-  if (failing.length === 0) return null;
-  return (
-    <Notice tone="warning">
-      <p>
-        Deliveries to {failing.join(", ")} are failing.{" "}
-        <Link href={() => tabHref("receivers")}>Show the errors</Link>
-      </p>
-    </Notice>
   );
 }
 

@@ -27,10 +27,13 @@ import { ActionButton } from "./responder";
 import { TestDialog, type TestTarget } from "./TestDialog";
 import { tabHref } from "./tabs";
 
-/** The status reports only the errors of pending deliveries. The history has those of the last day that were dropped. */
+/** The status clears an error after a success. The history has the notifications of the last day that were dropped. */
 const DROPPED_REQUEST = { path: HISTORY_PATH, params: { event: "notification_failed" } };
 /** The receiver of the alerts that match no stored receiver. */
 const UNROUTED_RECEIVER = "nobody";
+/** Can follow the name of a stored receiver, to distinguish it from those of an Alertmanager file. */
+const STORED_SUFFIX = " (stored)";
+const DEFAULT_REPEAT_INTERVAL = "4h";
 
 export function ReceiversTab({ status }: { status: OnCallStatus }): ReactElement {
   const { people, chains, hooks } = status;
@@ -41,6 +44,11 @@ export function ReceiversTab({ status }: { status: OnCallStatus }): ReactElement
     .filter(({ name, integrations }) => name !== UNROUTED_RECEIVER || integrations.length > 0)
     .sort((a, b) => Number(failing.has(b.name)) - Number(failing.has(a.name)));
   const stored = useSetupList(RECEIVERS).response?.data;
+
+  const names = new Set(receivers.map(({ name }) => name));
+  const listedName = (name: string): string =>
+    names.has(name + STORED_SUFFIX) ? name + STORED_SUFFIX : name;
+  const entries = new Map(stored?.entries.map((entry) => [listedName(entry.name), entry]));
   return (
     <div className="columns">
       <div className="stack">
@@ -58,7 +66,14 @@ export function ReceiversTab({ status }: { status: OnCallStatus }): ReactElement
             <Notice tone="warning">There is no receiver, so nobody is notified.</Notice>
           )}
           <ItemList items={receivers} itemKey={({ name }) => name}>
-            {(receiver) => <ReceiverItem receiver={receiver} dropped={dropped} stored={stored} />}
+            {(receiver) => (
+              <ReceiverItem
+                receiver={receiver}
+                dropped={dropped}
+                stored={stored}
+                entry={entries.get(receiver.name)}
+              />
+            )}
           </ItemList>
         </Panel>
       </div>
@@ -138,13 +153,17 @@ function LastDropped({ event }: { event: HistoryEvent | undefined }): ReactNode 
 function describeRoutes({ settings }: SetupEntry): string {
   const sources = ["alerts", "incidents"].filter((source) => settings[source] !== "none");
   const selection = sources.map((source) => `${settings[source]} ${source}`).join(" and ");
-  return `Gets ${selection || "nothing"}${settings.matchers ? ` with ${settings.matchers}` : ""}`;
+  if (!selection) return "Gets nothing";
+
+  const filter = settings.matchers ? ` with ${settings.matchers}` : "";
+  return `Gets ${selection}${filter}, repeated every ${settings.repeat_interval ?? DEFAULT_REPEAT_INTERVAL}`;
 }
 
 interface ReceiverItemProps {
   receiver: ReceiverStatus;
   dropped: readonly HistoryEvent[];
   stored: SetupList | undefined;
+  entry: SetupEntry | undefined;
 }
 
 /** Turns a name such as `slack[0]` into `Slack`, and `slack[1]` into `Slack 2`. */
@@ -155,7 +174,7 @@ function integrationLabel(name: string): string {
 
 function ReceiverItem(props: ReceiverItemProps): ReactElement {
   const { name, integrations } = props.receiver;
-  const entry = props.stored?.entries.find((entry) => entry.name === name);
+  const { entry } = props;
   const dropped = props.dropped.filter(({ receiver }) => receiver === name);
   return (
     <div className="row">

@@ -52,11 +52,33 @@ function mayContain(page: OnCallPage, alert: Labels): boolean {
   );
 }
 
+/** Returns the labels that identify the incident's own notification. */
+function notificationLabels({ id, severity }: Incident): Labels {
+  return { alertname: "TricordIncident", incident_id: id, severity };
+}
+
+/** Returns whether all firing alerts of a page are known to belong to the incident. The page's alerts must be loaded. */
+export function hasOnlyIncidentAlerts(page: OnCallPage, incident: Incident): boolean {
+  const { alerts = [], alert_count } = page;
+  const includes = (labels: Labels, subset: Labels): boolean =>
+    Object.entries(subset).every(([name, value]) => labels[name] === value);
+
+  // A page's alerts also have the external labels, which are the same throughout the page.
+  const shared = sharedLabels(page);
+  const belongs = (labels: Labels): boolean =>
+    includes(labels, notificationLabels(incident)) ||
+    incident.alerts.some(
+      (own) => includes(labels, own.labels) && includes({ ...shared, ...own.labels }, labels),
+    );
+
+  const isComplete = alerts.length >= alert_count;
+  return isComplete && alerts.every(({ status, labels }) => status === "resolved" || belongs(labels));
+}
+
 /** Returns the pages for the incident's alerts and for its own notification, the most urgent first. */
 export function selectIncidentPages(incident: Incident, pages: readonly OnCallPage[]): OnCallPage[] {
-  const { id, severity, onset, resolved = Number.POSITIVE_INFINITY } = incident;
-  const notification = { alertname: "TricordIncident", incident_id: id, severity };
-  const alerts = [notification, ...incident.alerts.map(({ labels }) => labels)];
+  const { onset, resolved = Number.POSITIVE_INFINITY } = incident;
+  const alerts = [notificationLabels(incident), ...incident.alerts.map(({ labels }) => labels)];
 
   const isConcurrent = ({ opened_at, resolved_at }: OnCallPage): boolean =>
     Date.parse(opened_at) <= resolved * 1000 && (!resolved_at || Date.parse(resolved_at) >= onset * 1000);

@@ -13,6 +13,7 @@ import { lazyComponent } from "../../lib/lazyComponent";
 import { MINUTE_MS, type TimeRange } from "../../lib/time";
 import { useTimeRange } from "../../state/timeRange";
 import { screenHref, setParams, useParam } from "../../state/url";
+import { DeliveryWarning } from "../on-call/DeliveryWarning";
 import { hasSpans } from "../services/traffic";
 import { AlertsPanel } from "./AlertsPanel";
 import { ChangesPanel } from "./ChangesPanel";
@@ -46,6 +47,7 @@ export default function OverviewScreen(): ReactElement {
   return (
     <Screen title="Overview">
       {isDemo && <DemoChecklist fallback={<div aria-busy hidden />} />}
+      <DeliveryWarning />
       <Health services={services} />
       <ChangesPanel />
       {services && !services.some(hasSpans) && <Sources hasServices={services.length > 0} />}

@@ -39,7 +39,9 @@ test("business endpoints belong to the services that only load generators call",
 });
 
 test("a cause precedes the entities that it affects, and a part marks its service", () => {
-  const affected = [{ service: "web", endpoint: "POST /pay", failed_share: 0.5, added_seconds: 0 }];
+  const affected = [
+    { service: "web", endpoint: "POST /pay", failed_share: 0.5, missing_share: 0, added_seconds: 0 },
+  ];
   const layers = toLayers(ENTITIES, [
     finding({ kind: "instance", parent: "pay", name: "pay-1" }, { affected }),
     finding({ kind: "service", name: "web" }, { kind: "anomaly", severity: "info" }),
@@ -61,5 +63,8 @@ test("nothing is healthy without complete, current data", () => {
   assert.ok(
     !check({ findings: [finding({ kind: "pipeline", name: "logs" }, { kind: "ingestion_outage" })] }),
   );
-  assert.ok(!check({ findings: [finding({ kind: "host", name: "only" }, { kind: "silence" })] }));
+
+  const silent = finding({ kind: "service", name: "pay" }, { kind: "silence", symptom: "missing data" });
+  assert.ok(check({ findings: [silent] }));
+  assert.ok(!check({ findings: [{ ...silent, symptom: "missing all data" }] }));
 });

@@ -57,9 +57,9 @@ export interface Layers {
   infrastructure: LayerRow[];
 }
 
-/** Returns whether data has stopped. If a tenant has only one source, its silence is critical. */
-export function isOutage({ kind, severity }: Finding): boolean {
-  return kind === "ingestion_outage" || (kind === "silence" && severity === "critical");
+/** Returns whether data has stopped. That includes the silence of a tenant's only source. */
+export function isOutage({ kind, severity, symptom }: Finding): boolean {
+  return kind === "ingestion_outage" || (symptom === "missing all data" && severity === "critical");
 }
 
 /** Returns whether an entity without findings can be called healthy. */

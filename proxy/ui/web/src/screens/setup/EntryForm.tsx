@@ -117,6 +117,7 @@ function EntryField(props: {
       type={field.secret ? "password" : "text"}
       autoComplete={field.secret ? "new-password" : "off"}
       placeholder={field.example}
+      rows={field.multiline ? 3 : undefined}
       value={value}
       onChange={onChange}
       isRequired={field.required}

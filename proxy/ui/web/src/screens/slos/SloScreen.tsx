@@ -142,7 +142,7 @@ function SloActions({ slo }: { slo: Slo }): ReactElement {
 
 function sloFacts({ objective, period }: SloDefinition, status: SloStatus): Fact[] {
   const allowed = status.total * (1 - objective / 100);
-  const budget = status.total > 0 ? status.budget_remaining : undefined;
+  const budget = status.compliance === undefined ? undefined : status.budget_remaining;
   return [
     {
       label: "Budget left",

@@ -21,7 +21,7 @@ export function SloBadge({ slo }: { slo: Slo }): ReactElement {
 }
 
 function renderBudget({ status }: Slo): ReactElement | string {
-  if (!status?.total) return NO_VALUE;
+  if (status?.compliance === undefined) return NO_VALUE;
 
   const share = status.budget_remaining;
   return (

@@ -44,6 +44,7 @@ export function sloHealth({ status }: Slo): { label: string; tone: Tone; urgency
   if (status.budget_remaining < 0) return { label: "Missed", tone: "error", urgency: 3 };
   if (exceeded.length > 0) return { label: "Slow burn", tone: "warning", urgency: 2 };
   if (status.total === 0) return { label: "No events", tone: "neutral", urgency: 1 };
+  if (status.compliance === undefined) return { label: "Unknown", tone: "warning", urgency: 1 };
   return { label: "Met", tone: "ok", urgency: 0 };
 }
 

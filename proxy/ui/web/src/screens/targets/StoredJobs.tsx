@@ -28,6 +28,7 @@ export function StoredJobs({ list }: { list: SetupList }): ReactElement {
           <li key={entry.name} className="row">
             <strong>{entry.name}</strong>
             <span className="fill secondary truncate">
+              {list.kinds.find(({ name }) => name === entry.kind)?.label ?? entry.kind}:{" "}
               {entry.settings.targets}, every {entry.settings.scrape_interval}
             </span>
             <EntryButtons section={SCRAPE_JOBS} list={list} entry={entry} />

@@ -116,8 +116,9 @@ function NoPools({ stored }: { stored: SetupList | undefined }): ReactElement {
     const button = <AddEntryButton section={SCRAPE_JOBS} list={stored} variant="primary" />;
     return (
       <EmptyState icon={Crosshair} title={title} action={button}>
-        To monitor a host, run node_exporter on it and add its address, such as 10.0.0.5:9100. For service
-        discovery, start Tricord with <code>--scrape-config {file}</code>.
+        To monitor a host, run node_exporter on it and add its address, such as 10.0.0.5:9100. To monitor a
+        URL, a port or a certificate, choose a probe as the kind. For service discovery, start Tricord with{" "}
+        <code>--scrape-config {file}</code>.
       </EmptyState>
     );
   }

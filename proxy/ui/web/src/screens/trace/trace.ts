@@ -20,6 +20,7 @@ const INFERENCE_EVIDENCE = new Map([
   ["trace_header", "the trace header"],
   ["rpc_id", "the RpcID path"],
   ["pinpoint_depth", "Pinpoint's call depth"],
+  ["shared_id", "the span ID that it shared with its client span"],
 ]);
 
 /** Nanoseconds since the start of the trace. */

@@ -1,0 +1,85 @@
+//! The services that calls reach, as seen by all shards of a node.
+//!
+//! A shard has only a part of a tenant's traces, so it may never have seen a response of a service that is now down.
+//! The shards exchange this knowledge when they end a period, so it costs nothing per span.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+use std::sync::Arc;
+
+use foldhash::HashMap;
+use tricord_model::Tenant;
+
+use super::labels::{KeyBuffer, LabelKey, key_values};
+use super::peers::PeerAddress;
+
+/// Maximum number of addresses, and of services, per tenant.
+const MAX_ENTRIES: usize = 4_000;
+/// Number of intervals after which an unused entry is removed.
+const MAX_IDLE_INTERVALS: u32 = 240;
+
+/// The known services of each tenant.
+#[derive(Debug, Default)]
+pub struct ServiceDirectory(HashMap<Tenant, KnownServices>);
+
+impl ServiceDirectory {
+    pub(super) fn tenant(&mut self, tenant: &Tenant) -> &mut KnownServices {
+        self.0.entry(tenant.clone()).or_default()
+    }
+
+    /// Removes the entries that no shard has used for [`MAX_IDLE_INTERVALS`].
+    pub fn end_interval(&mut self) {
+        let is_recent = |idle_intervals: &mut u32| {
+            *idle_intervals += 1;
+            *idle_intervals <= MAX_IDLE_INTERVALS
+        };
+        self.0.retain(|_, known| {
+            known.addresses.retain(|_, (_, idle_intervals)| is_recent(idle_intervals));
+            known.services.retain(|_, idle_intervals| is_recent(idle_intervals));
+            !known.addresses.is_empty() || !known.services.is_empty()
+        });
+    }
+}
+
+/// A tenant's services and their addresses, each with the number of intervals since its last use.
+#[derive(Debug, Default)]
+pub(super) struct KnownServices {
+    addresses: HashMap<LabelKey, (Arc<PeerAddress>, u32)>,
+    /// Keyed by name, environment and namespace.
+    services: BTreeMap<LabelKey, u32>,
+    key: KeyBuffer,
+}
+
+impl KnownServices {
+    /// Exchanges the services that have responded at an address with a shard's copy of that address.
+    pub(super) fn share_address(&mut self, key: &[u8], address: &Arc<PeerAddress>) {
+        if let Some((shared, idle_intervals)) = self.addresses.get_mut(key) {
+            shared.merge(address);
+            address.merge(shared);
+            *idle_intervals = 0;
+        } else if address.has_responded() && self.addresses.len() < MAX_ENTRIES {
+            self.addresses.insert(key.into(), (Arc::clone(address), 0));
+        }
+    }
+
+    /// Records that a service sends spans for the requests that it serves.
+    pub(super) fn record_service(&mut self, [name, namespace, environment]: [&str; 3]) {
+        let key =
+            self.key.begin(name.as_bytes()).push(environment.as_bytes()).push(namespace.as_bytes()).key();
+        if let Some(idle_intervals) = self.services.get_mut(key) {
+            *idle_intervals = 0;
+        } else if self.services.len() < MAX_ENTRIES {
+            self.services.insert(key.into(), 0);
+        }
+    }
+
+    /// Returns the namespace of the only service that has this name and environment.
+    pub(super) fn find_namespace(&mut self, name: &str, environment: &str) -> Option<&str> {
+        let prefix = self.key.begin(name.as_bytes()).push(environment.as_bytes()).push(b"").key();
+        let following = self.services.range::<[u8], _>((Bound::Included(prefix), Bound::Unbounded));
+        let mut keys = following.map(|(key, _)| key).take_while(|key| key.starts_with(prefix));
+
+        let only = keys.next().filter(|_| keys.next().is_none())?;
+        key_values(only).nth(2)
+    }
+}
