@@ -4,7 +4,7 @@ set -eu
 cd "$(dirname "$0")/.."
 . scripts/environment.sh
 
-# The measurements in CONTRIBUTING.md, in CPU-seconds.
+# The measurements in docs/internals/build.md, in CPU-seconds.
 DEV_SECONDS=2030
 RELEASE_SECONDS=4540
 ROCKSDB_SECONDS=350
