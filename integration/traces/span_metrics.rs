@@ -256,6 +256,39 @@ async fn calls_without_a_counterpart_are_counted() -> Result<()> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn calls_to_a_dead_callee_keep_their_edge_after_a_kill() -> Result<()> {
+    // The WAL retains a callee for three more periods, within which the kill must happen.
+    let flags = ["--querier-span-metrics-interval=4s"];
+    let mut tricord = SingleProcess::builder(BINARY).flags(flags).start().await?;
+    let client = tricord.client();
+    let start_ns = now_ns();
+
+    // Only the first calls get responses, which have left the WAL by the time of the kill.
+    for round in 0..4_u32 {
+        if round == 3 {
+            tricord.kill().await?;
+            tricord.restart().await?;
+        }
+
+        let mut resources = Vec::new();
+        let callees = [("pay", ("server.address", "lb")), ("mail", ("peer.service", "mail"))];
+        for (trace, (service, peer)) in (2 * round + 1..).zip(callees) {
+            let span = |id: u64, kind: SpanKind| {
+                TestSpan::new(trace, id, "work", start_ns, start_ns + 1).with_parent(id - 1).with_kind(kind)
+            };
+            resources.push(resource("web", &[span(1, SpanKind::Client).with_attributes(&[peer])]));
+            resources.extend((round == 0).then(|| resource(service, &[span(2, SpanKind::Server)])));
+        }
+        eventually(TIMEOUT, || client.export_traces(&resources)).await?;
+
+        let calls = r#"traces_service_graph_request_total{client="web",connection_type=""}"#;
+        let query = format!("count({calls} == {}) == 2", round + 1);
+        eventually(TIMEOUT, || client.value(&query, None)).await.with_context(|| format!("round {round}"))?;
+    }
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn map_names_a_callee_that_is_down_throughout_its_window() -> Result<()> {
     let tricord = SingleProcess::builder(BINARY).flags([SHORT_INTERVAL_FLAG]).start().await?;
     let client = tricord.client();

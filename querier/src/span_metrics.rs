@@ -21,7 +21,7 @@ use tricord_querier_span_metrics::{
 use tricord_replication::ReplicaRole;
 use tricord_runtime::{LogLimiter, Shutdown, blocking};
 use tricord_storage as storage;
-use tricord_storage::traces::SpanEntry;
+use tricord_storage::traces::{PeriodOptions, SpanEntry};
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::replica::{ReplicaHandle, ReplicaManager};
@@ -151,7 +151,7 @@ async fn run_generator(
 
 impl SpanMetricsGenerator {
     /// Returns the period ends of the shards that have spans to count.
-    fn periods_to_end(&self, service: &QuerierService) -> Vec<SpanPeriodEnd> {
+    fn periods_to_end(&mut self, service: &QuerierService) -> Vec<SpanPeriodEnd> {
         let store = &service.replicas.store;
         let producer_count: usize = self.sources.values().map(|source| source.counter.producer_count()).sum();
         let late_periods = service.writer.memory.spans.late_periods(producer_count);
@@ -160,11 +160,12 @@ impl SpanMetricsGenerator {
             // Late periods keep the WAL from being trimmed, so only a shard that may have producers gets them.
             let has_unread_periods = store.last_span_period_end(source.handle.id) > source.read_seq;
             let may_have_producers = has_unread_periods || source.counter.producer_count() > 0;
-            SpanPeriodEnd {
-                handle: Arc::clone(&source.handle),
-                delivered_seq: source.delivered_seq,
+            let options = PeriodOptions {
+                has_edge_scopes: service.replicas.supports_edge_scopes(&source.handle),
                 late_periods: if may_have_producers { late_periods } else { 0 },
-            }
+                callees: source.counter.encode_callees(&mut self.directory),
+            };
+            SpanPeriodEnd { handle: Arc::clone(&source.handle), delivered_seq: source.delivered_seq, options }
         };
         let sources = self.sources.values().filter(|source| store.has_spans_to_count(source.handle.id));
         sources.map(to_period_end).collect()
@@ -338,8 +339,8 @@ impl SourceShard {
                 self.read_seq = seq;
                 match entry {
                     SpanEntry::Spans(tenant, spans) => self.counter.add(&tenant, &spans)?,
-                    SpanEntry::PeriodEnd { epoch, has_edge_scopes, late_periods } => {
-                        self.end_period(seq, epoch, has_edge_scopes, late_periods, directory, pending)
+                    SpanEntry::PeriodEnd { epoch, options } => {
+                        self.end_period(seq, epoch, &options, directory, pending)
                     }
                 }
             }
@@ -353,22 +354,23 @@ impl SourceShard {
         &mut self,
         end: Seq,
         epoch: Epoch,
-        has_edge_scopes: bool,
-        late_periods: u8,
+        options: &PeriodOptions,
         directory: &mut ServiceDirectory,
         pending: &mut Vec<PendingPeriod>,
     ) {
         // A service that the earlier primary did not know would move calls to a series whose shard does not
         // recognize the period as a duplicate.
-        let mut empty_directory = ServiceDirectory::default();
-        let directory = if end <= self.inherited_seq { &mut empty_directory } else { directory };
-
-        let mut counts = self.counter.end_period(late_periods, directory);
+        let mut inherited = (end <= self.inherited_seq).then(|| ServiceDirectory::decode(&options.callees));
+        let mut counts =
+            self.counter.end_period(options.late_periods, inherited.as_mut().unwrap_or(directory));
+        if let Some(inherited) = inherited {
+            directory.merge(inherited);
+        }
         if end <= self.delivered_seq {
             return;
         }
 
-        if !has_edge_scopes {
+        if !options.has_edge_scopes {
             // An older version may deliver this period too, before or after a failover. Both must use the same
             // series, because only the shards of those series recognize the duplicate.
             for (_, counts) in &mut counts {

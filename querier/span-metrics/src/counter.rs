@@ -221,6 +221,16 @@ impl SpanCounter {
         results
     }
 
+    /// Encodes the known services of the calls that expire without a callee when this period ends. A later primary
+    /// reads them with [`ServiceDirectory::decode`].
+    pub fn encode_callees(&self, directory: &mut ServiceDirectory) -> Vec<u8> {
+        let mut encoded = Vec::new();
+        for (tenant, counter) in &self.tenants {
+            directory.encode_callees(tenant, counter.graph.expiring_calls(), &mut encoded);
+        }
+        encoded
+    }
+
     /// Returns the number of producer spans that wait for consumers.
     pub fn producer_count(&self) -> usize {
         self.tenants.values().map(|counter| counter.graph.producer_count()).sum()

@@ -118,7 +118,7 @@ impl EdgeCounts {
             None => return self.record_unpaired(client, NO_NODE, caller),
         };
 
-        let server = caller.service.peer_values(&address.host);
+        let server = caller.service.peer_values(address.host());
         if let Some(service) = address.service() {
             self.replaced_edges.insert(build_key(&mut self.key, client, server, VIRTUAL).into());
             return self.record_edge(client, service.values(), "", Some(caller), None, bounds);

@@ -347,7 +347,7 @@ impl ServiceGraph {
         // The tables are not reused, because each would keep the size of its busiest period.
         let mut expired = std::mem::replace(&mut self.previous, std::mem::take(&mut self.current));
         self.resolve_callees(&mut expired, bounds);
-        self.addresses.entries().for_each(|(key, address)| known.share_address(key, address));
+        self.addresses.entries().for_each(|address| known.share_address(address));
 
         let mut producers = Callers::default();
         for (id, caller) in expired.callers {
@@ -402,6 +402,12 @@ impl ServiceGraph {
             });
             !children.is_empty()
         });
+    }
+
+    /// Returns the client and the peer of each call that still lacks its callee, and expires when this period ends.
+    pub(super) fn expiring_calls(&self) -> impl Iterator<Item = (&GraphNode, &PeerName)> {
+        let unpaired = self.previous.callers.values().filter(|caller| !caller.is_paired);
+        unpaired.filter_map(|caller| Some((&*caller.endpoint.service, caller.peer.as_ref()?)))
     }
 
     /// Returns the number of producers that wait for consumers.

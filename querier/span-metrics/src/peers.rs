@@ -50,9 +50,10 @@ pub(super) fn database_server<'a>(span: &SpanFields<'a>) -> Option<Cow<'a, str>>
 }
 
 /// A host and port that client spans call.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct PeerAddress {
-    pub(super) host: Box<str>,
+    /// The host and port, and the namespace and environment of the callers.
+    pub(super) key: LabelKey,
     /// The first service whose span was paired with a call to the address.
     service: OnceLock<Arc<GraphNode>>,
     /// Whether another service has also responded, as happens if the address is a gateway.
@@ -60,6 +61,14 @@ pub(super) struct PeerAddress {
 }
 
 impl PeerAddress {
+    pub(super) fn new(key: &[u8]) -> Self {
+        Self { key: key.into(), service: OnceLock::new(), is_ambiguous: AtomicBool::new(false) }
+    }
+
+    pub(super) fn host(&self) -> &str {
+        key_values(&self.key).next().unwrap_or_default()
+    }
+
     /// Records that `service` responded to a call to the address.
     pub(super) fn record_service(&self, service: &Arc<GraphNode>) {
         if self.service.get_or_init(|| Arc::clone(service)).values() != service.values() {
@@ -108,17 +117,15 @@ impl AddressTable {
             return Some(Arc::clone(address));
         }
 
-        // The host in the key is truncated to the maximum length of a label value.
-        let host = key_values(key).next()?.into();
-        let address = Arc::new(PeerAddress { host, ..PeerAddress::default() });
+        let address = Arc::new(PeerAddress::new(key));
         if self.addresses.len() < MAX_ADDRESSES {
             self.addresses.insert(key.into(), Arc::clone(&address));
         }
         Some(address)
     }
 
-    pub(super) fn entries(&self) -> impl Iterator<Item = (&LabelKey, &Arc<PeerAddress>)> {
-        self.addresses.iter()
+    pub(super) fn entries(&self) -> impl Iterator<Item = &Arc<PeerAddress>> {
+        self.addresses.values()
     }
 
     /// Empties a table that is full or idle, so that addresses that are no longer called do not keep new ones out.

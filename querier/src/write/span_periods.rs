@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use tokio::time::Instant;
 use tricord_model::{Seq, Tenant};
+use tricord_storage::traces::PeriodOptions;
 
 use super::{AppendOutcome, ShardWriter, WalWakeGuard, WriteJob};
 use crate::replica::ReplicaHandle;
@@ -13,8 +14,7 @@ pub(crate) struct SpanPeriodEnd {
     pub(crate) handle: Arc<ReplicaHandle>,
     /// The end of the shard's last delivered period.
     pub(crate) delivered_seq: Seq,
-    /// The number of additional periods for which producer spans may wait for their consumers.
-    pub(crate) late_periods: u8,
+    pub(crate) options: PeriodOptions,
 }
 
 impl ShardWriter {
@@ -38,12 +38,10 @@ impl ShardWriter {
 impl WriteJob {
     fn end_span_periods(&self, shards: &[SpanPeriodEnd]) -> Vec<AppendOutcome> {
         let _wake = WalWakeGuard(&self.replicas.store);
-        let end = |SpanPeriodEnd { handle, delivered_seq, late_periods }: &SpanPeriodEnd| {
+        let end = |SpanPeriodEnd { handle, delivered_seq, options }: &SpanPeriodEnd| {
             let epoch = handle.inspect_machine(|machine| machine.view().epoch);
-            let has_edge_scopes = self.replicas.supports_edge_scopes(handle);
             let store = &self.replicas.store;
-            let validate =
-                || Ok(store.span_period_end_entry(*delivered_seq, epoch, has_edge_scopes, *late_periods));
+            let validate = || Ok(store.span_period_end_entry(*delivered_seq, epoch, options.clone()));
             self.append(handle, epoch, validate).unwrap_or_else(AppendOutcome::Failed)
         };
         shards.iter().map(end).collect()

@@ -41,7 +41,7 @@ pub use block::{
     SpanHeader, TraceRun,
 };
 pub(crate) use entry_metadata::EntryMetadata;
-pub use entry_metadata::{COLD_WRITE_MARKER, receipts};
+pub use entry_metadata::{COLD_WRITE_MARKER, PeriodOptions, receipts};
 pub use long_spans::{LongTraces, TRACE_REACH_NS};
 pub(crate) use operations::OperationIndex;
 pub use operations::{Operation, OperationFields, OperationList, OperationQuery};

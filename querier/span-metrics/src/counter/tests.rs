@@ -269,6 +269,23 @@ fn calls_to_a_service_that_is_down_count_for_its_edge() {
 }
 
 #[test]
+fn a_new_primary_counts_calls_for_the_recorded_callees() {
+    for peer in [("server.address", "host"), ("peer.service", "pay")] {
+        let call = |id| span("web", CLIENT, id, 1, &[peer, ("error", "")]);
+        let mut old = TestShard::new(&SpanMetricsConfig::default());
+        old.add(&[call(2), span("pay", SERVER, 3, 2, &[])]);
+        old.drain();
+        old.add(&[call(4), call(5), span("web", CLIENT, 6, 1, &[("peer.service", "bank")])]);
+        old.end_period();
+
+        let mut new = TestShard::new(&SpanMetricsConfig::default());
+        new.3.merge(ServiceDirectory::decode(&old.0.encode_callees(&mut old.3)));
+        new.add(&[call(4), call(5)]);
+        assert_eq!(new.drain(), ["web>pay> 2/2"], "{peer:?}");
+    }
+}
+
+#[test]
 fn calls_count_for_a_service_that_only_another_shard_has_seen() {
     let check = |peer: (&str, &str), servers: &[(&str, &str)], expected: &str| {
         let call = || span("web", CLIENT, 2, 1, &[peer, ("error", "")]);

@@ -107,8 +107,8 @@ impl ApplyContext<'_> {
                 self.record_hashes([hash]);
                 self.shard.span_metrics_backlog.push_spans(self.seq, self.payload);
             }
-            Some(EntryMetadata::PeriodEnd { delivered, late_periods, .. }) => {
-                self.shard.span_metrics_backlog.end_period(self.seq, delivered, late_periods);
+            Some(EntryMetadata::PeriodEnd { delivered, options, .. }) => {
+                self.shard.span_metrics_backlog.end_period(self.seq, delivered, options.late_periods);
             }
             Some(EntryMetadata::BatchHashes(hashes)) => self.record_hashes(hashes),
             Some(EntryMetadata::Internal | EntryMetadata::Unknown) | None => {}

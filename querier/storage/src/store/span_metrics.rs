@@ -5,7 +5,7 @@ use tricord_model::{Epoch, Seq, ShardId, Tenant, span_note};
 
 use crate::disk_space::has_disk_space;
 use crate::shard::payload::{NonSeriesSections, PayloadReader, PayloadWriter};
-use crate::traces::{EntryMetadata, SpanEntry};
+use crate::traces::{EntryMetadata, PeriodOptions, SpanEntry};
 use crate::{Error, Store, ValidatedBatch};
 
 impl Store {
@@ -87,26 +87,22 @@ impl Store {
     }
 
     /// Returns an entry that ends a period and records that metrics have been delivered up to the period end
-    /// `delivered`. The caller must append the entry in `epoch`. See [`SpanEntry::PeriodEnd`] for the other values.
+    /// `delivered`. The caller must append the entry in `epoch`.
     #[must_use]
     pub fn span_period_end_entry(
         &self,
         delivered: Seq,
         epoch: Epoch,
-        has_edge_scopes: bool,
-        late_periods: u8,
+        options: PeriodOptions,
     ) -> ValidatedBatch {
-        ValidatedBatch {
-            payload: period_end_payload(delivered, epoch, has_edge_scopes, late_periods),
-            ..ValidatedBatch::default()
-        }
+        ValidatedBatch { payload: period_end_payload(delivered, epoch, options), ..ValidatedBatch::default() }
     }
 }
 
-fn period_end_payload(delivered: Seq, epoch: Epoch, has_edge_scopes: bool, late_periods: u8) -> Bytes {
+fn period_end_payload(delivered: Seq, epoch: Epoch, options: PeriodOptions) -> Bytes {
     let mut sections = NonSeriesSections::default();
     let [spans, ..] = &mut sections.events;
-    let metadata = EntryMetadata::PeriodEnd { delivered, epoch: Some(epoch), has_edge_scopes, late_periods };
+    let metadata = EntryMetadata::PeriodEnd { delivered, epoch: Some(epoch), options };
     *spans = metadata.to_span_section().into();
     PayloadWriter::default().finish(&Tenant::self_monitoring(), &sections)
 }
@@ -114,11 +110,11 @@ fn period_end_payload(delivered: Seq, epoch: Epoch, has_edge_scopes: bool, late_
 /// Converts the payload of a backup's entry for a restore. If the entry ends a period and lacks its original
 /// `epoch`, the epoch is added to the payload. Other payloads are returned unchanged.
 pub(crate) fn restored_payload(payload: Bytes, epoch: Epoch) -> Bytes {
-    /// An entry that ends a period is much smaller than this, so larger entries need no decoding.
+    /// A period end without an epoch is much smaller than this, so larger entries need no decoding.
     const MAX_PERIOD_END_BYTES: usize = 256;
     match (payload.len() <= MAX_PERIOD_END_BYTES).then(|| decode_metadata(&payload)) {
         Some(Ok((_, _, Some(EntryMetadata::PeriodEnd { delivered, epoch: None, .. })))) => {
-            period_end_payload(delivered, epoch, false, 0)
+            period_end_payload(delivered, epoch, PeriodOptions::default())
         }
         _ => payload,
     }
@@ -128,8 +124,8 @@ pub(crate) fn restored_payload(payload: Bytes, epoch: Epoch) -> Bytes {
 fn decode_span_entry(bytes: &Bytes, epoch: Epoch) -> Result<Option<SpanEntry>, Error> {
     Ok(match decode_metadata(bytes)? {
         (tenant, spans, Some(EntryMetadata::CountSpans(_))) => Some(SpanEntry::Spans(tenant, spans)),
-        (_, _, Some(EntryMetadata::PeriodEnd { epoch: original, has_edge_scopes, late_periods, .. })) => {
-            Some(SpanEntry::PeriodEnd { epoch: original.unwrap_or(epoch), has_edge_scopes, late_periods })
+        (_, _, Some(EntryMetadata::PeriodEnd { epoch: original, options, .. })) => {
+            Some(SpanEntry::PeriodEnd { epoch: original.unwrap_or(epoch), options })
         }
         _ => None,
     })

@@ -5,7 +5,7 @@ use tricord_model::{
 };
 
 use super::*;
-use crate::traces::{SpanEntry, receipts};
+use crate::traces::{PeriodOptions, SpanEntry, receipts};
 
 /// Writes increments of one series, each given as a part hash and a value.
 fn write(node: &TestNode, parts: &[(u64, f64)]) -> WriteCounts {
@@ -102,17 +102,18 @@ fn spans_stay_in_backlog_until_counted_and_retries_are_ignored() {
     node.reopen();
     let retry = node.write(0, request());
     assert_eq!((retry.spans, retry.duplicates), (0, 2));
-    append(&node, node.store().span_period_end_entry(Seq(0), Epoch(1), true, 1));
+    let options = PeriodOptions { has_edge_scopes: true, late_periods: 1, callees: vec![1, 2] };
+    append(&node, node.store().span_period_end_entry(Seq(0), Epoch(1), options.clone()));
     let found = node.store().spans_to_count(shard, Seq(0), u64::MAX).unwrap();
     let [(Seq(1), SpanEntry::Spans(tenant, section)), (Seq(2), end)] = &found[..] else {
         panic!("{found:?}")
     };
-    assert_eq!(*end, SpanEntry::PeriodEnd { epoch: Epoch(1), has_edge_scopes: true, late_periods: 1 });
+    assert_eq!(*end, SpanEntry::PeriodEnd { epoch: Epoch(1), options });
     assert_eq!((tenant, SpansView::read(section).unwrap().count()), (&Tenant::default(), 2));
     // Each period end confirms the delivery of the earlier periods, so the backlog is empty after a few
     // periods.
     for seq in 2..6 {
-        append(&node, node.store().span_period_end_entry(Seq(seq), Epoch(1), true, 0));
+        append(&node, node.store().span_period_end_entry(Seq(seq), Epoch(1), PeriodOptions::default()));
     }
     assert!(!node.store().has_spans_to_count(shard));
     node.store().flush().unwrap();

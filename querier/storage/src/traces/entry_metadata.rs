@@ -22,6 +22,19 @@ pub const COLD_WRITE_MARKER: SpanLinkReceipt<'static> = SpanLinkReceipt {
     environment: Cow::Borrowed(""),
 };
 
+/// The decisions of a primary that a later primary needs to count a period in the same way.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct PeriodOptions {
+    /// Whether the period's service graph edges are labeled with namespaces and environments. This is
+    /// false if an older version may deliver the period.
+    pub has_edge_scopes: bool,
+    /// The number of additional periods for which producer spans may wait for their consumers. The WAL retains
+    /// the entries of these periods.
+    pub late_periods: u8,
+    /// The encoded services of the calls whose wait for a callee ends with the period.
+    pub callees: Vec<u8>,
+}
+
 /// Metadata that a WAL entry carries in its span section.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum EntryMetadata {
@@ -33,10 +46,8 @@ pub(crate) enum EntryMetadata {
     /// A restore sets the epoch of every entry to 0, and keeps the original epoch in `epoch`. The epoch is
     /// part of a period's identity, so a period that was delivered before the backup is not counted again.
     ///
-    /// Producer spans may wait for `late_periods` additional periods, whose entries the WAL therefore retains.
-    ///
-    /// The last two fields require `epoch`, which precedes them in the encoding. Older versions omit them.
-    PeriodEnd { delivered: Seq, epoch: Option<Epoch>, has_edge_scopes: bool, late_periods: u8 },
+    /// `options` requires `epoch`, which precedes it in the encoding. Older versions omit trailing fields.
+    PeriodEnd { delivered: Seq, epoch: Option<Epoch>, options: PeriodOptions },
     /// Hashes of the batches that are included in the entry's totals, for retry detection.
     BatchHashes(Vec<u64>),
     /// The cluster itself generated the entry's data, so a restore may replace it.
@@ -62,17 +73,14 @@ impl EntryMetadata {
                 out.u8(TAG_COUNT_SPANS);
                 out.raw(&hash.to_le_bytes());
             }
-            Self::PeriodEnd { delivered, epoch, has_edge_scopes, late_periods } => {
+            Self::PeriodEnd { delivered, epoch, options } => {
                 out.u8(TAG_PERIOD_END);
                 out.u64(delivered.0);
                 if let Some(epoch) = epoch {
                     out.u64(epoch.0);
-                    if *has_edge_scopes || *late_periods > 0 {
-                        out.u8(if *has_edge_scopes { FLAG_EDGE_SCOPES } else { 0 });
-                    }
-                    if *late_periods > 0 {
-                        out.u8(*late_periods);
-                    }
+                    out.u8(if options.has_edge_scopes { FLAG_EDGE_SCOPES } else { 0 });
+                    out.u8(options.late_periods);
+                    out.raw(&options.callees);
                 }
             }
             Self::BatchHashes(hashes) => {
@@ -94,12 +102,13 @@ impl EntryMetadata {
             }
             TAG_PERIOD_END => {
                 let delivered = Seq(input.u64()?);
-                Self::PeriodEnd {
-                    delivered,
-                    epoch: if input.is_empty() { None } else { Some(Epoch(input.u64()?)) },
+                let epoch = if input.is_empty() { None } else { Some(Epoch(input.u64()?)) };
+                let options = PeriodOptions {
                     has_edge_scopes: !input.is_empty() && input.u8()? & FLAG_EDGE_SCOPES != 0,
                     late_periods: if input.is_empty() { 0 } else { input.u8()? },
-                }
+                    callees: input.rest().to_vec(),
+                };
+                Self::PeriodEnd { delivered, epoch, options }
             }
             TAG_INTERNAL => Self::Internal,
             TAG_BATCH_HASHES => {
@@ -133,16 +142,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn period_ends_of_all_versions_round_trip() {
-        for (bytes, epoch, has_edge_scopes, late_periods) in [
-            (&[2_u8, 7][..], None, false, 0),
-            (&[2, 7, 3][..], Some(Epoch(3)), false, 0),
-            (&[2, 7, 3, 1][..], Some(Epoch(3)), true, 0),
-            (&[2, 7, 3, 0, 5][..], Some(Epoch(3)), false, 5),
+    fn period_ends_of_all_versions_decode() {
+        for (bytes, epoch, has_edge_scopes, late_periods, callees) in [
+            (&[2_u8, 7][..], None, false, 0, vec![]),
+            (&[2, 7, 3][..], Some(Epoch(3)), false, 0, vec![]),
+            (&[2, 7, 3, 1][..], Some(Epoch(3)), true, 0, vec![]),
+            (&[2, 7, 3, 0, 5, 8, 9][..], Some(Epoch(3)), false, 5, vec![8, 9]),
         ] {
-            let metadata =
-                EntryMetadata::PeriodEnd { delivered: Seq(7), epoch, has_edge_scopes, late_periods };
-            assert_eq!(metadata.encode(), bytes);
+            let options = PeriodOptions { has_edge_scopes, late_periods, callees };
+            let metadata = EntryMetadata::PeriodEnd { delivered: Seq(7), epoch, options };
+            assert!(metadata.encode().starts_with(bytes));
             assert_eq!(EntryMetadata::decode(bytes).unwrap(), metadata);
         }
     }

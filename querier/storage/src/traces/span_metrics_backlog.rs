@@ -10,6 +10,8 @@ use std::collections::VecDeque;
 use bytes::Bytes;
 use tricord_model::{Epoch, Seq, Tenant};
 
+use super::entry_metadata::PeriodOptions;
+
 /// The number of earlier periods that affect the metrics of a period.
 const LOOKBACK_PERIODS: usize = 2;
 /// The backlog is full at this many entries, which use 16 MiB of memory.
@@ -73,11 +75,8 @@ pub enum SpanEntry {
     PeriodEnd {
         /// The epoch in which the entry was written.
         epoch: Epoch,
-        /// Whether the period's service graph edges are labeled with namespaces and environments. This is
-        /// false if an older version may deliver the period.
-        has_edge_scopes: bool,
-        /// The number of additional periods for which producer spans may wait for their consumers.
-        late_periods: u8,
+        /// How the period is counted.
+        options: PeriodOptions,
     },
 }
 
