@@ -291,6 +291,32 @@ async fn tags_equal_the_hand_written_join_on_one_process_and_a_cluster() -> Resu
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn data_keeps_its_tags_for_months_after_its_target_info_stops() -> Result<()> {
+    let tricord = SingleProcess::builder(BINARY).flags(["--retention=400d"]).start().await?;
+    let fixture = Fixture::load(&tricord.client(), tricord.client(), recent_start_s()).await?;
+    let days_ago = |days: i64| fixture.start_s as i64 * 1000 - days * 86_400_000;
+
+    let target = [("job", "apps"), ("instance", "a"), ("service_name", "web")];
+    for days in (0..=70).rev() {
+        let up = RemoteSeries::new("up", &target[..2]).with_sample(days_ago(days), 0.0);
+        fixture.client.remote_write(&[up]).await?;
+    }
+    let query = "sum by (tag_team) (up)";
+    let teams = fixture.query(PROMQL, query).await?;
+    ensure!(teams.keys().eq([NO_OWNER]), "{teams:?}");
+
+    // The query above has cached that the target never had a service.
+    let info = RemoteSeries::new("target_info", &target).with_sample(days_ago(70), 1.0);
+    fixture.client.remote_write(&[info]).await?;
+    eventually(START_TIMEOUT, || async {
+        let teams = fixture.query(PROMQL, query).await?;
+        ensure!(teams.keys().eq(["shop"]), "{teams:?}");
+        Ok(())
+    })
+    .await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn stored_labels_and_other_tenants_are_unaffected() -> Result<()> {
     let tricord = SingleProcess::start(BINARY).await?;
     let fixture = Fixture::load(&tricord.client(), tricord.client(), recent_start_s()).await?;

@@ -180,27 +180,62 @@ impl DonorIndex {
     }
 }
 
-/// Returns one entry for each record. Those of `signal` are joined with donors from `periods`, which are
-/// ordered newest first. Also returns the labels of the records that have lost their donors to a pause.
-pub(super) fn resolve_with_donors(
-    mut records: Vec<CatalogRecord>,
+/// Searches periods, newest first, for the donors of the records of one signal.
+pub(super) struct DonorSearch {
+    records: Vec<CatalogRecord>,
     signal: Signal,
-    periods: &[Arc<DonorIndex>],
-) -> (Vec<CatalogEntry>, BTreeSet<Labels>) {
-    let count = records.len();
-    let (donors, resumed) = select_donors(&records, signal, periods);
-    records.extend(donors);
-
-    let mut entries = resolve_records(&records);
-    entries.truncate(count);
-    (entries, resumed)
+    periods: Vec<Arc<DonorIndex>>,
+    selection: DonorSelection,
 }
 
-fn select_donors(
-    records: &[CatalogRecord],
-    signal: Signal,
-    periods: &[Arc<DonorIndex>],
-) -> (BTreeSet<CatalogRecord>, BTreeSet<Labels>) {
+#[derive(Default)]
+struct DonorSelection {
+    donors: BTreeSet<CatalogRecord>,
+    /// The labels of the records that have lost their donors to a pause.
+    resumed: BTreeSet<Labels>,
+    /// The alternative keys of each dependent that has data, but no donor, in all periods.
+    pending_keys: Vec<Vec<u64>>,
+}
+
+impl DonorSearch {
+    pub(super) fn new(records: Vec<CatalogRecord>, signal: Signal, periods: Vec<Arc<DonorIndex>>) -> Self {
+        let selection = select_donors(&records, signal, &periods);
+        Self { records, signal, periods, selection }
+    }
+
+    /// Returns whether the oldest period is known to have data whose donor may precede it.
+    pub(super) fn needs_earlier_period(&self) -> bool {
+        let has_active_keys = self.periods.last().is_some_and(|period| period.active_keys.is_some());
+        has_active_keys && !self.selection.pending_keys.is_empty()
+    }
+
+    pub(super) fn with_earlier_period(mut self, period: Arc<DonorIndex>) -> Self {
+        let is_relevant = self.selection.pending_keys.iter().any(|keys| period.has_identified(keys));
+        self.selection.pending_keys.retain(|keys| !period.ends_search(keys));
+        self.periods.push(period);
+
+        if is_relevant {
+            self.selection = select_donors(&self.records, self.signal, &self.periods);
+        }
+        self
+    }
+
+    pub(super) fn is_incomplete(&self) -> bool {
+        self.periods.iter().any(|period| period.is_incomplete)
+    }
+
+    /// Returns one entry for each record, and the labels of the records that have lost their donors to a pause.
+    pub(super) fn finish(mut self) -> (Vec<CatalogEntry>, BTreeSet<Labels>) {
+        let count = self.records.len();
+        self.records.extend(self.selection.donors);
+
+        let mut entries = resolve_records(&self.records);
+        entries.truncate(count);
+        (entries, self.selection.resumed)
+    }
+}
+
+fn select_donors(records: &[CatalogRecord], signal: Signal, periods: &[Arc<DonorIndex>]) -> DonorSelection {
     let mut known_keys: HashSet<u64> = HashSet::new();
     let mut dependents: Vec<ParsedRecord<'_>> = Vec::new();
     for record in records.iter().map(ParsedRecord::new) {
@@ -212,8 +247,7 @@ fn select_donors(
 
     let targets: HashSet<(&str, &str)> =
         dependents.iter().filter_map(|dependent| dependent.parsed.target).collect();
-    let mut selected = BTreeSet::new();
-    let mut resumed: BTreeSet<Labels> = BTreeSet::new();
+    let mut selection = DonorSelection::default();
     for kind in KINDS {
         let is_known = |keys: &[u64]| keys.iter().any(|key| known_keys.contains(key));
         dependents.retain(|dependent| !is_known(&dependent.needed_keys(DonorKind::Process)));
@@ -230,7 +264,10 @@ fn select_donors(
             if let Some(period) = period.filter(|period| period.has_donors(&keys)) {
                 found.extend(keys.iter().filter_map(|key| Some((*key, period.donors.get(key)?))));
             } else if periods.iter().any(|period| period.has_identified(&keys)) {
-                resumed.insert(dependent.record.labels.clone());
+                selection.resumed.insert(dependent.record.labels.clone());
+            }
+            if period.is_none() {
+                selection.pending_keys.push(keys);
             }
         }
 
@@ -241,11 +278,11 @@ fn select_donors(
             let is_address_in_use = donor.parsed.is_target_info
                 && donor.parsed.target.is_some_and(|target| targets.contains(&target));
             if kind != DonorKind::Scope || !(is_known(&keys) || is_address_in_use) {
-                selected.insert(donor.record.clone());
+                selection.donors.insert(donor.record.clone());
                 added_keys.extend(keys);
             }
         }
         known_keys.extend(added_keys);
     }
-    (selected, resumed)
+    selection
 }

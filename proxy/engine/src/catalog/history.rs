@@ -4,7 +4,9 @@
 //! series of kube-state-metrics continue. The earlier records that such data needs are its *donors*.
 //!
 //! The last hour or so is read together with the query's range. The time before it is divided into a few
-//! aligned periods, whose donors are cached as summaries.
+//! aligned periods, whose donors are cached as summaries. Periods before the last 30 days are read one at a time, and
+//! only while they have current data that still lacks a donor. Their bounds are fixed, so data that never had a service
+//! costs one cache lookup per period.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -15,7 +17,7 @@ use tricord_fragment::catalog::CatalogRecord;
 use tricord_model::time_units::{DAY_MS, HOUR_MS};
 use tricord_model::{Labels, Signal};
 
-use super::donors::{DonorIndex, list_needed_keys, resolve_with_donors};
+use super::donors::{DonorIndex, DonorSearch, list_needed_keys};
 use super::records::fetch_records;
 use super::{CatalogEntry, CatalogQuery, ENTRY_BYTES, MAX_INLINE_RECORDS, fetch_resources};
 use crate::context::QueryContext;
@@ -29,7 +31,11 @@ use crate::summary_reuse::{self, SummaryHandle, SummaryKey};
 /// Cached periods end at least this long before the query's range, so that ordinary writes do not change them.
 const MIN_UNCACHED_MS: i64 = HOUR_MS / 2;
 /// The start of each cached period, in days before the midnight that precedes the uncached time.
-const PERIOD_START_DAYS: [i64; 4] = [0, 1, 7, 30];
+const PERIOD_START_DAYS: [i64; 4] = [0, 1, 7, RECENT_DAYS];
+/// The number of days that every query searches for donors.
+const RECENT_DAYS: i64 = 30;
+/// The length and alignment of earlier periods. Longer periods would exceed the record limit of a lookup sooner.
+const EARLIER_PERIOD_MS: i64 = 30 * DAY_MS;
 /// Limits the lookup of a period of several days, which may be in a slow bucket.
 const LONG_PERIOD_TIMEOUT: Duration = Duration::from_secs(5);
 const INCOMPLETE_WARNING: &str = "the resource catalog of earlier days is too large, slow or unavailable, so data whose \
@@ -57,26 +63,48 @@ pub(crate) async fn fetch_last_known_resources(
 
     let LookupResult { value: records, mut missing, mut resources } = uncached;
     missing.extend(history_missing);
-    missing.sort_unstable();
-    missing.dedup();
 
     let mut memory = QueryResources::default();
     memory.resize(records.len() as u64 * ENTRY_BYTES, engine.memory())?;
     resources.join(memory);
 
     let is_large = records.len() > MAX_INLINE_RECORDS;
-    let resolve = move || {
+    let start_search = move || {
         let (current, ended): (Vec<CatalogRecord>, Vec<CatalogRecord>) =
             records.into_iter().partition(|record| record.last_seen_ms >= query.start_ms);
         let mut periods = vec![Arc::new(DonorIndex::new(&ended, &current))];
         periods.extend(history);
-        resolve_with_donors(current, signal, &periods)
+        DonorSearch::new(current, signal, periods)
     };
-    let (value, resumed) = tricord_runtime::blocking_when(is_large, resolve).await;
+    let mut search = tricord_runtime::blocking_when(is_large, start_search).await;
+
+    // If time runs out, the next query continues after the periods that this one has cached.
+    let deadline = Instant::now() + LONG_PERIOD_TIMEOUT;
+    let mut end_ms = (start_ms / DAY_MS - RECENT_DAYS) * DAY_MS - 1;
+    while end_ms >= 0 && search.needs_earlier_period() {
+        if Instant::now() >= deadline {
+            context.warn(INCOMPLETE_WARNING);
+            break;
+        }
+
+        // The period must be longer than a day, so that `LONG_PERIOD_TIMEOUT` applies to it.
+        let start_ms = (end_ms - DAY_MS).max(0) / EARLIER_PERIOD_MS * EARLIER_PERIOD_MS;
+        let donors = load_period(engine, context, CatalogQuery { start_ms, end_ms }, &mut missing).await?;
+        search = tricord_runtime::blocking_when(is_large, move || search.with_earlier_period(donors)).await;
+        end_ms = start_ms - 1;
+    }
+
+    if search.is_incomplete() {
+        context.warn(INCOMPLETE_WARNING);
+    }
+    missing.sort_unstable();
+    missing.dedup();
+
+    let (value, resumed) = tricord_runtime::blocking_when(is_large, move || search.finish()).await;
     Ok((LookupResult { value, missing, resources }, resumed))
 }
 
-/// Returns the donors of the periods before `before_ms`, newest first, and the shards that they lack.
+/// Returns the donors of the recent periods before `before_ms`, newest first, and the shards that they lack.
 async fn load_history(
     engine: &Engine,
     context: &QueryContext,
@@ -91,12 +119,8 @@ async fn load_history(
     for days in PERIOD_START_DAYS {
         let start_ms = (before_ms / DAY_MS - days).max(0) * DAY_MS;
         if start_ms <= end_ms {
-            let donors =
-                load_period(engine, context, CatalogQuery { start_ms, end_ms }, &mut missing).await?;
-            if donors.is_incomplete {
-                context.warn(INCOMPLETE_WARNING);
-            }
-            history.push(donors);
+            let period = CatalogQuery { start_ms, end_ms };
+            history.push(load_period(engine, context, period, &mut missing).await?);
         }
         end_ms = start_ms - 1;
     }

@@ -6,7 +6,7 @@ use proptest::prelude::*;
 use tricord_fragment::catalog::CatalogRecord;
 use tricord_model::{Labels, Matcher, Signal};
 
-use super::donors::{DonorIndex, list_needed_keys, resolve_with_donors};
+use super::donors::{DonorIndex, DonorSearch, list_needed_keys};
 use super::joins::resolve_records;
 use super::{
     CatalogEntry, ResourceIdentity, build_selectors, find_resources, format_selector, format_span_condition,
@@ -142,7 +142,7 @@ fn check_last_known(ended: &[&str], current: &str, expected: &str) {
     let ended: Vec<CatalogRecord> = (0..).zip(ended).map(at_time).collect();
 
     let periods = [Arc::new(DonorIndex::new(&ended, &current))];
-    let (entries, resumed) = resolve_with_donors(current.clone(), Signal::Metrics, &periods);
+    let (entries, resumed) = DonorSearch::new(current.clone(), Signal::Metrics, periods.to_vec()).finish();
     assert!(resumed.is_empty());
     assert_eq!(entries.len(), current.len());
     assert_eq!(format_service(&entries[0].resource), expected);
@@ -181,9 +181,34 @@ fn reused_address_does_not_get_the_service_of_its_previous_owner() {
     for (yesterday, expected) in [(current.as_slice(), "cart"), (&current[..0], "apps")] {
         let between = DonorIndex { active_keys: Some(list_needed_keys(yesterday)), ..DonorIndex::default() };
         let periods = [between, DonorIndex::new(&ended, &current)].map(Arc::new);
-        let (entries, resumed) = resolve_with_donors(current.to_vec(), Signal::Metrics, &periods);
+        let (entries, resumed) =
+            DonorSearch::new(current.to_vec(), Signal::Metrics, periods.to_vec()).finish();
         assert_eq!(entries[0].resource.service, expected);
         assert_ne!(resumed.is_empty(), yesterday.is_empty());
+    }
+}
+
+#[test]
+fn earlier_periods_are_needed_only_while_data_without_a_donor_continues() {
+    let up = [record("metrics job=apps instance=a")];
+    let info = [record("metrics __name__=target_info job=apps instance=a service_name=cart")];
+    let period = |donors: &[CatalogRecord], data: &[CatalogRecord]| {
+        Arc::new(DonorIndex { active_keys: Some(list_needed_keys(data)), ..DonorIndex::new(donors, data) })
+    };
+    let unreadable = Arc::new(DonorIndex { is_incomplete: true, ..DonorIndex::default() });
+
+    for (earlier, needs_more, service) in [
+        (period(&[], &up), true, "apps"),
+        (period(&info, &up), false, "cart"),
+        (period(&[], &[]), false, "apps"),
+        (unreadable, false, "apps"),
+    ] {
+        let search = DonorSearch::new(up.to_vec(), Signal::Metrics, vec![period(&[], &up)]);
+        assert!(search.needs_earlier_period());
+
+        let search = search.with_earlier_period(earlier);
+        assert_eq!(search.needs_earlier_period(), needs_more);
+        assert_eq!(search.finish().0[0].resource.service, service);
     }
 }
 
