@@ -130,7 +130,7 @@ pub(super) fn rewrite_values(
 /// no span of the source can match.
 fn rewrite_text(source: &LabeledSource, text: &mut String) -> Result<Option<Labeling>, Error> {
     let mut labeling = Labeling::Unchanged;
-    if !text.contains(source.label.name) && !text.contains("compare(") {
+    if !text.contains(source.label.name) && !is_comparison(text) {
         return Ok(Some(labeling));
     }
 
@@ -162,6 +162,11 @@ fn rewrite_text(source: &LabeledSource, text: &mut String) -> Result<Option<Labe
     let may_match = rewrite_stages(source, stages);
     *text = query.to_string();
     Ok(may_match.then_some(labeling))
+}
+
+fn is_comparison(text: &str) -> bool {
+    let Ok(Body::Series(Series::Of(metric))) = parse(text).map(|query| query.body) else { return false };
+    matches!(metric.function, MetricFunction::Compare(_))
 }
 
 /// Returns the position and name of each spanset attribute that results from grouping by the label.

@@ -176,6 +176,20 @@ fn removes_cluster_from_traceql_grouping() {
 }
 
 #[test]
+fn recognizes_comparisons_by_their_syntax() {
+    for (query, labeling) in [
+        ("{} | compare({ status = error })", Labeling::Comparison),
+        ("{} | compare ({ status = error })", Labeling::Comparison),
+        (r#"{ name = "compare(" } | rate()"#, Labeling::Unchanged),
+    ] {
+        let series =
+            TraceqlSeries { query: query.to_owned(), first_ns: 0, step_ns: 1, points: 1, exemplars: 0 };
+        let fragment = rewrite_fragment(&cluster(), FragmentBody::TraceqlSeries(series)).unwrap().unwrap();
+        assert_eq!(fragment.labeling, labeling, "{query}");
+    }
+}
+
+#[test]
 fn finds_cluster_among_spanset_attributes() {
     let query = "{} | by(kind) | coalesce() | by(name) | select(status) | by(.__cluster__) | count() > 1";
     let fragment = rewrite_fragment(&cluster(), search(query)).unwrap().unwrap();
