@@ -5,8 +5,8 @@ mod incremental_search;
 mod stored_message;
 
 pub use executor::{
-    LoadedTrace, MetricHints, PartialList, SAMPLING_NOTICE, SERVICE_NAME, TraceQueryExecutor,
-    TraceSearchRequest,
+    LoadedTrace, MetricHints, PartialList, SAMPLING_NOTICE, TraceQueryExecutor, TraceSearchRequest,
 };
 pub use incremental_search::IncrementalSearch;
 pub use stored_message::decode;
+pub use tricord_traceql::spans::SERVICE_NAME;

@@ -16,6 +16,7 @@ use tricord_fragment::trace::{
 use tricord_model::time_units::NANOS_PER_MS;
 use tricord_model::{Signal, SpanRecord, TagMapping, TraceId};
 use tricord_traceql::ast::{Attribute, Scope};
+use tricord_traceql::spans::SERVICE_NAME;
 
 use crate::catalog::CatalogQuery;
 use crate::cluster_name::ClusterName;
@@ -38,8 +39,6 @@ const TRACE_MEMORY_DIVISOR: u64 = 4;
 /// A search also returns the spans outside its range if their trace overlaps the range. Their tags are
 /// resolved up to this far from the range.
 const SEARCH_TAG_MARGIN_MS: i64 = 3_600_000;
-/// The resource attribute that names a span's service.
-pub const SERVICE_NAME: &str = "service.name";
 /// The warning for a result that counts stored spans in a time range that trace rules have sampled.
 pub const SAMPLING_NOTICE: &str = "the sampling rules have processed a part of this time range, so counts are \
      estimated from the kept traces, and omit the traces of rules that keep none";
