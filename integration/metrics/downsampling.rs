@@ -58,6 +58,15 @@ fn first_value(response: &Value) -> Result<f64> {
     Ok(value.with_context(|| format!("no value in {response}"))?.parse()?)
 }
 
+/// Deletes `temperature` from `first_ms` to `last_ms`, and returns the warning of the response, or an empty string.
+async fn delete_temperature(client: &TestClient, first_ms: i64, last_ms: i64) -> Result<String> {
+    let [start, end] = [first_ms, last_ms].map(|t_ms| format!("{}.{:03}", t_ms / 1000, t_ms % 1000));
+    let form = [("match[]", "temperature"), ("start", &start), ("end", &end)];
+    let response = client.post_form("/api/v1/admin/tsdb/delete_series", &form).await?.success()?;
+    let warning = response.headers.get("x-tricord-warning").and_then(|value| value.to_str().ok());
+    Ok(warning.unwrap_or_default().to_owned())
+}
+
 /// Compares the two tenants at `time_ms`, and returns the responses of the downsampled tenant.
 async fn compare_tenants(shop: &TestClient, raw: &TestClient, time_ms: i64) -> Result<Vec<Value>> {
     let mut responses = Vec::new();
@@ -166,10 +175,9 @@ async fn downsampling_keeps_results_through_cleanup_and_restarts() -> Result<()>
     ensure!(compare_tenants(&shop, &raw, time_ms).await? == expected, "cleanup changed a response");
 
     // A delete of one second removes the whole interval, but only for the downsampled tenant.
-    let (start, end) = ((start_ms / 1000 + 30).to_string(), (start_ms / 1000 + 31).to_string());
-    for (client, remaining) in [(&shop, 220.0), (&raw, 239.0)] {
-        let form = [("match[]", "temperature"), ("start", &start), ("end", &end)];
-        client.post_form("/api/v1/admin/tsdb/delete_series", &form).await?.success()?;
+    for (client, remaining, is_widened) in [(&shop, 220.0, true), (&raw, 239.0, false)] {
+        let warning = delete_temperature(client, start_ms + 30_000, start_ms + 31_000).await?;
+        ensure!(if is_widened { warning.contains(RESOLUTION) } else { warning.is_empty() }, "{warning:?}");
         let count = query(client, "count_over_time(temperature[1h])", start_ms + HOUR_MS).await?;
         ensure!(first_value(&count)? == remaining, "{count}");
     }
@@ -180,9 +188,7 @@ async fn downsampling_keeps_results_through_cleanup_and_restarts() -> Result<()>
     ensure!(compare_tenants(&shop, &raw, time_ms).await? == expected, "removing the rule changed a response");
 
     // Without the rule, a delete is not widened.
-    let (start, end) = ((start_ms / 1000 + 330).to_string(), (start_ms / 1000 + 331).to_string());
-    let form = [("match[]", "temperature"), ("start", &start), ("end", &end)];
-    shop.post_form("/api/v1/admin/tsdb/delete_series", &form).await?.success()?;
+    delete_temperature(&shop, start_ms + 330_000, start_ms + 331_000).await?;
     let partly_deleted = query(&shop, "sum_over_time(temperature[1h])", start_ms + HOUR_MS).await?;
     ensure!(partly_deleted["warnings"].to_string().contains("is approximate"), "{partly_deleted}");
     eventually(Duration::from_secs(30), || async {
@@ -194,6 +200,14 @@ async fn downsampling_keeps_results_through_cleanup_and_restarts() -> Result<()>
     .await?;
     let cleaned = query(&shop, "sum_over_time(temperature[1h])", start_ms + HOUR_MS).await?;
     ensure!(cleaned == partly_deleted, "before the cleanup: {partly_deleted}, after it: {cleaned}");
+
+    // Two deletes remove all kept samples of an interval, so no query can warn about the dropped sample between them.
+    for (first_ms, last_ms) in [(600_000, 615_000), (616_000, 899_999)] {
+        let warning = delete_temperature(&shop, start_ms + first_ms, start_ms + last_ms).await?;
+        ensure!(warning.contains(RESOLUTION), "delete from {first_ms}: {warning:?}");
+    }
+    let warning = delete_temperature(&shop, start_ms + 900_000, start_ms + 1_199_999).await?;
+    ensure!(warning.is_empty(), "delete of a whole interval: {warning}");
 
     shop.remote_write(&test_series(start_ms)).await?;
     for expression in EXACT_QUERIES {

@@ -17,10 +17,9 @@ use futures::Stream;
 use prost::Message;
 use tokio::sync::mpsc;
 use tricord_model::downsampling::{RESOLUTION_NOTICE, format_interval};
-use tricord_model::time_units::HOUR_MS;
 use tricord_model::{Labels, SeriesPoints, with_regex_budget};
 use tricord_proxy_engine::resources::QueryResources;
-use tricord_proxy_engine::series_reader::SeriesReader;
+use tricord_proxy_engine::series_reader::{MIN_DOWNSAMPLED_AGE_MS, SeriesReader};
 use tricord_proxy_engine::{Error, TenantSet};
 
 use crate::panics::guard_task;
@@ -35,8 +34,6 @@ const MAX_REQUEST_BYTES: usize = 4 << 20;
 const MAX_QUERIES: usize = 256;
 /// Maximum number of frame batches that are buffered for a slow client.
 const MAX_QUEUED_BATCHES: usize = 1;
-/// The shortest `after` that a downsampling rule can have.
-const MIN_DOWNSAMPLED_AGE_MS: i64 = HOUR_MS;
 
 /// The response type that was negotiated with the client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use tricord_fragment::LabelQuery;
 use tricord_fragment::log::LogLinesQuery;
+use tricord_model::downsampling::{RESOLUTION_NOTICE, format_interval};
 use tricord_model::time_units::NANOS_PER_MS;
 use tricord_model::{DeletionSpec, DeletionTarget, Tenant};
 use tricord_routing::PROFILE_DELETES_FORMAT_LEVEL;
@@ -17,9 +18,10 @@ use crate::logql::LogQueryExecutor;
 use crate::lookup::list_series;
 use crate::plan::virtual_label::CLUSTER_LABEL;
 use crate::profiles::list_profiles;
+use crate::series_reader::{MIN_DOWNSAMPLED_AGE_MS, SeriesReader};
 use crate::tags::check_deletion;
 
-/// The longest time by which the search for a match delays a delete.
+/// The longest time by which each search delays a delete.
 const MATCH_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns `false` if a complete search finds no log line, series or profile that `deletion` selects.
@@ -70,6 +72,56 @@ async fn search(
     };
     let executor = LogQueryExecutor::start(engine, context).await?;
     Ok(executor.query_lines(query).await?.lines.len())
+}
+
+/// Returns a warning if `deletion` starts or ends inside a downsampled interval, or if that is unknown. Call this
+/// before the delete, because an interval that has lost all kept samples leaves no trace.
+#[tricord_runtime::boxed_future]
+pub async fn downsampling_warning(
+    engine: &Engine,
+    tenant: &Tenant,
+    deletion: &DeletionSpec,
+) -> Option<String> {
+    if deletion.deletes_profiles || deletion.log_query.is_some() {
+        return None;
+    }
+
+    let result = tokio::time::timeout(MATCH_TIMEOUT, find_split_interval(engine, tenant, deletion)).await;
+    let cause = match result {
+        Ok(Ok(interval_ms)) => format!("{RESOLUTION_NOTICE} {}", format_interval(interval_ms?)),
+        _ => "the check for downsampled data failed".to_owned(),
+    };
+    Some(format!("{cause}, so the delete may have removed the whole interval at each end of its time range"))
+}
+
+/// Returns the length of the longest downsampled interval that `deletion` covers in part. The rules cannot determine
+/// this, because data stays downsampled after its rule is removed.
+async fn find_split_interval(
+    engine: &Engine,
+    tenant: &Tenant,
+    deletion: &DeletionSpec,
+) -> Result<Option<i64>, Error> {
+    let horizon_ms = engine.settings().horizon_ms(tenant, now_ms());
+    let raw_from_ms = now_ms() - MIN_DOWNSAMPLED_AGE_MS;
+    let mut longest_ms = None;
+
+    // A boundary splits an interval unless it is the interval's first millisecond.
+    for boundary_ms in [deletion.start_ms, deletion.end_ms.saturating_add(1)] {
+        if boundary_ms <= horizon_ms || boundary_ms >= raw_from_ms {
+            continue;
+        }
+
+        let mut reader = SeriesReader::start(engine, tenant.clone().into()).await?;
+        for selector in &deletion.selectors {
+            let matchers = vec![selector.clone()];
+            let query = LabelQuery { matchers, start_ms: boundary_ms, end_ms: boundary_ms, limit: 0 };
+            reader.read(engine, query, false).await?;
+        }
+        if reader.resolution_ms > 0 && boundary_ms % reader.resolution_ms != 0 {
+            longest_ms = longest_ms.max(Some(reader.resolution_ms));
+        }
+    }
+    Ok(longest_ms)
 }
 
 /// Checks that a client's `deletion` selects only by stored labels.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use tricord_fragment::changes::{ChangeProbe, ChangeSummary, ShardPositions};
 use tricord_fragment::{FragmentBody, LabelQuery};
+use tricord_model::time_units::HOUR_MS;
 use tricord_model::{Labels, SeriesPoints, Signal, TagMapping};
 use tricord_routing::CHANGE_PROBE_FORMAT_LEVEL;
 use tricord_runtime::now_ms;
@@ -22,6 +23,9 @@ use crate::tags::mentions::TagMentions;
 use crate::tags::{QueryTags, reject_tags};
 use crate::tenant_fanout::fetch;
 use crate::tenants::TenantSet;
+
+/// The shortest `after` that a downsampling rule can have.
+pub const MIN_DOWNSAMPLED_AGE_MS: i64 = HOUR_MS;
 
 /// A sequence of reads that share one sample limit. Each read has its own timeout, and a missing shard fails
 /// it.

@@ -51,7 +51,8 @@ pub(super) fn reject_ambiguous_times(params: &RequestParams, units: TimeUnits) -
 }
 
 /// Deletes the samples, log lines or profiles that certainly match. Clients expect status 204 in any case, so a header
-/// reports that uncertain lines or remote federation members were left, or that nothing matched.
+/// reports that uncertain lines or remote federation members were left, that downsampled intervals were split, or that
+/// nothing matched.
 pub(super) async fn delete_records(
     proxy: &Proxy,
     tenant: &Tenant,
@@ -60,6 +61,7 @@ pub(super) async fn delete_records(
     let engine = proxy.engine();
     delete::check(engine, tenant, requested).await?;
     let deletion = restrict_to_certain_matches(requested)?;
+    let downsampled = delete::downsampling_warning(engine, tenant, &deletion).await;
     let has_matched = tricord_incidents::deletion::delete_records(engine, tenant, &deletion).await?;
 
     let left_count = match deletion.log_query == requested.log_query {
@@ -67,7 +69,8 @@ pub(super) async fn delete_records(
         false => delete::count_matches(engine, tenant, requested, MAX_COUNTED_LINES).await,
     };
     let warning = match left_count {
-        Some(0) if has_matched => None,
+        // The search for a match does not find dropped samples.
+        Some(0) if has_matched || downsampled.is_some() => downsampled,
         Some(0) => {
             Some("the delete matched nothing; check the tenant, the selector and the time range".to_owned())
         }
