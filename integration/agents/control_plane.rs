@@ -152,9 +152,14 @@ async fn requests_under_a_sampling_policy_are_weighted_or_marked() -> Result<()>
     for cause in ["root_sampled", "outage_intervals"] {
         client.import(&format!("traces_spanmetrics_{cause}_total{{slot=\"0\"}} 1 {past_s}000\n")).await?;
     }
-    for (query, has_warnings) in
-        [("rate(traces_spanmetrics_calls_total[4d])", true), ("traces_spanmetrics_calls_total", false)]
-    {
+    for (query, has_warnings) in [
+        ("rate(traces_spanmetrics_calls_total[4d])", true),
+        ("traces_spanmetrics_calls_total", false),
+        (r#"rate({__name__=~"traces_.*calls_total"}[4d])"#, true),
+        (r#"rate({service="web"}[4d])"#, true),
+        (r#"{service="web"}"#, false),
+        (r#"rate(up{metric="traces_spanmetrics_calls_total"}[4d])"#, false),
+    ] {
         eventually(TIMEOUT, || async {
             let text = client.get("/api/v1/query", &[("query", query)]).await?.success()?.text();
             let found = ["only in root spans", "shard was unavailable"].map(|warning| text.contains(warning));
@@ -165,13 +170,17 @@ async fn requests_under_a_sampling_policy_are_weighted_or_marked() -> Result<()>
     }
 
     if cfg!(feature = "sql") {
-        let query = ("query", "SELECT count(*) FROM samples WHERE name = $name");
-        for (name, has_warnings) in [("traces_service_graph_request_total", true), ("up", false)] {
+        for (query, has_warnings) in [
+            ("SELECT count(*) FROM samples WHERE name = $name", true),
+            ("SELECT count(*) FROM samples WHERE name = $name AND time > now() - INTERVAL '1 hour'", false),
+            ("SELECT count(*) AS spans FROM samples WHERE name = 'up' AND job <> $name", false),
+        ] {
+            let parameters = [("query", query), ("param_name", "traces_service_graph_request_total")];
             eventually(TIMEOUT, || async {
-                let text = client.get("/api/v1/sql", &[query, ("param_name", name)]).await?.success()?.text();
+                let text = client.get("/api/v1/sql", &parameters).await?.success()?.text();
                 let found =
                     ["only in root spans", "shard was unavailable"].map(|warning| text.contains(warning));
-                ensure!(found == [has_warnings; 2], "{name}: {text}");
+                ensure!(found == [has_warnings; 2], "{query}: {text}");
                 Ok(())
             })
             .await?;
@@ -200,6 +209,33 @@ async fn requests_under_a_sampling_policy_are_weighted_or_marked() -> Result<()>
     eventually(TIMEOUT, || ensure_counts_warn(&client, "only in root spans")).await?;
     put_policy(&client, POLICY, &json!({"sampling": {"rate": 0.25}})).await?;
     eventually(TIMEOUT, || ensure_counts_warn(&client, "agent policy samples traces")).await
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn rule_over_span_metrics_fires_with_a_warning() -> Result<()> {
+    const GROUP: &str = "
+name: spans
+interval: 1s
+rules:
+  - {alert: NoCalls, expr: absent(traces_spanmetrics_calls_total)}
+  - {alert: NoJobs, expr: absent(jobs_total)}
+";
+    let server = SingleProcess::start(BINARY).await?;
+    let client = server.client();
+    client.import("traces_spanmetrics_root_sampled_total 1\n").await?;
+    let yaml = ("Content-Type", "application/yaml");
+    client.post("/prometheus/config/v1/rules/team", &[yaml], GROUP).await?.success()?;
+
+    eventually(TIMEOUT, || async {
+        let listing = client.get_json("/api/v1/rules", &[("rule_group[]", "spans")]).await?;
+        for (index, has_warning) in [true, false].into_iter().enumerate() {
+            let rule = &listing["data"]["groups"][0]["rules"][index];
+            ensure!(rule["health"] == "ok" && rule["state"] == "firing", "{listing}");
+            ensure!(rule["warnings"].to_string().contains("only in root spans") == has_warning, "{rule}");
+        }
+        Ok(())
+    })
+    .await
 }
 
 async fn ensure_counts_warn(client: &TestClient, warning: &str) -> Result<()> {

@@ -89,6 +89,7 @@ impl Proxy {
             &deps.metrics,
             deps.memory,
         ));
+        let control_plane = ControlPlane::new(Arc::clone(&engine), &deps.metrics, deps.shutdown.clone());
         Ok(Self(Arc::new(ProxyState {
             #[cfg(feature = "sql")]
             sql: {
@@ -97,9 +98,13 @@ impl Proxy {
                     max_spill_bytes: config.sql_max_spill_bytes.as_u64(),
                     spill_dir: deps.spill_dir,
                 };
-                Arc::new(tricord_proxy_sql::SqlEngine::new(Arc::clone(&engine), &settings)?)
+                Arc::new(tricord_proxy_sql::SqlEngine::new(
+                    Arc::clone(&engine),
+                    Arc::clone(&control_plane),
+                    &settings,
+                )?)
             },
-            control_plane: ControlPlane::new(Arc::clone(&engine), &deps.metrics, deps.shutdown.clone()),
+            control_plane,
             agent_sockets: TenantSemaphore::new(engine.memory().limit() as usize / MAX_MESSAGE_BYTES),
             scheduler: deps.scheduler,
             shutdown: deps.shutdown,

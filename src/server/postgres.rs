@@ -29,7 +29,6 @@ pub(super) fn start(
     let Some(listener) = listener else { return };
     let deps = tricord_postgres::PostgresDeps {
         sql: proxy.sql().clone(),
-        control_plane: proxy.control_plane().clone(),
         authenticator: process.client_auth.clone(),
         scheduler: process.scheduler.clone(),
         metrics: process.metrics.clone(),

@@ -77,7 +77,10 @@ pub(super) fn start(
 
     let deps = RulerDeps {
         groups: groups.clone(),
-        queries: Arc::new(ProxyQueryBackend(Arc::clone(proxy.engine()))),
+        queries: Arc::new(ProxyQueryBackend {
+            engine: Arc::clone(proxy.engine()),
+            control_plane: Arc::clone(proxy.control_plane()),
+        }),
         scheduled: Arc::new(ProxyScheduledBackend {
             engine: Arc::clone(proxy.engine()),
             #[cfg(feature = "sql")]

@@ -11,15 +11,16 @@ use tokio::time::{sleep, timeout};
 use tricord_api::types::agents::{AgentIdentity, AgentList, AgentListParams, PolicyReport, SamplingRates};
 use tricord_correlation::{CorrelationSession, Period};
 use tricord_model::time_units::HOUR_MS;
-use tricord_model::{ROOT_SAMPLED_METRIC, SERVICE_GRAPH_PREFIX, SPAN_METRICS_PREFIX, Tenant};
+use tricord_model::{ROOT_SAMPLED_METRIC, Tenant};
 use tricord_proxy_engine::edit_lock::Precondition;
-use tricord_proxy_engine::{Engine, Error, TenantSet, stored_tenants};
+use tricord_proxy_engine::{Engine, Error, QueryContext, stored_tenants};
 use tricord_runtime::{Metrics, Shutdown, now_ms};
 
 use crate::exchange::Exchange;
 use crate::opamp::{AgentMessage, ServerMessage};
 use crate::registry;
 use crate::report::{describe_policy, filter_agents};
+use crate::span_counts::CountSource;
 use crate::store::{PolicyChange, PolicyStore};
 use crate::watcher::PolicyWatcher;
 
@@ -30,6 +31,8 @@ const MIN_RESUME_BACKOFF: Duration = Duration::from_secs(1);
 const MAX_RESUME_BACKOFF: Duration = Duration::from_secs(64);
 /// How long a query waits for the data that decides whether its counts need a warning.
 const SAMPLING_WARNING_TIMEOUT: Duration = Duration::from_secs(1);
+/// The same for a rule evaluation.
+const RULE_WARNING_TIMEOUT: Duration = Duration::from_millis(100);
 /// How long queries reuse that decision for a tenant without a watcher.
 const SAMPLING_CACHE_TTL: Duration = Duration::from_secs(3);
 /// The same if that data could not be loaded.
@@ -46,21 +49,6 @@ const OUTAGE_WARNING: &str =
 const COLD_WRITES_METRIC: &str = "traces_spanmetrics_cold_writes_total";
 const COLD_WRITES_WARNING: &str = "spans arrived for a day in cold storage; if they were resent, span metrics \
      and the service graph count them twice";
-
-/// The data from which a response counts spans.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CountSource {
-    /// Only stored spans.
-    Spans,
-    /// Span metrics or the service graph, and possibly stored spans.
-    SpanMetrics,
-}
-
-/// Returns whether `text` has the name of a metric that counts spans.
-#[must_use]
-pub fn names_span_metrics(text: &str) -> bool {
-    text.contains(SPAN_METRICS_PREFIX) || text.contains(SERVICE_GRAPH_PREFIX)
-}
 
 /// A reason why counts of spans can be too low.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -80,6 +68,21 @@ impl SamplingCause {
         let now_ms = now_ms();
         let start_of_hour = |time_ms: i64| time_ms.min(now_ms).max(0) / HOUR_MS * HOUR_MS;
         Self::Metric { name, start_ms: start_of_hour(start_ms), end_ms: start_of_hour(end_ms) + HOUR_MS }
+    }
+
+    /// Returns the possible causes for the counts of `range`, each with its warning.
+    fn list(source: CountSource, range: Period) -> Vec<(Self, &'static str)> {
+        // The metric has the arrival time of a span, which can be any time after the span's own.
+        let root_sampled = Self::from_metric(ROOT_SAMPLED_METRIC, range.start_ms, i64::MAX);
+        let mut causes = vec![(Self::Policy, SAMPLING_WARNING), (root_sampled, ROOT_SAMPLED_WARNING)];
+        if source == CountSource::SpanMetrics {
+            for (name, warning) in
+                [(OUTAGE_METRIC, OUTAGE_WARNING), (COLD_WRITES_METRIC, COLD_WRITES_WARNING)]
+            {
+                causes.push((Self::from_metric(name, range.start_ms, range.end_ms), warning));
+            }
+        }
+        causes
     }
 }
 
@@ -239,30 +242,18 @@ impl ControlPlane {
 
     /// Returns the reasons why counts of the spans in `range` can be wrong: a stored revision of a policy drops traces,
     /// spans lack their sampling rate, or span metrics had an outage or a cold write. The caller must hold no query
-    /// permit.
+    /// permit, unless `context` is that of an admitted SQL query.
     #[tricord_runtime::boxed_future]
     pub async fn sampling_warning(
         &self,
-        tenants: &TenantSet,
+        context: &QueryContext,
         source: CountSource,
         range: Period,
     ) -> Option<String> {
-        // The metric has the arrival time of a span, which can be any time after the span's own.
-        let root_sampled = SamplingCause::from_metric(ROOT_SAMPLED_METRIC, range.start_ms, i64::MAX);
-        let mut causes =
-            vec![(SamplingCause::Policy, SAMPLING_WARNING), (root_sampled, ROOT_SAMPLED_WARNING)];
-        if source == CountSource::SpanMetrics {
-            for (name, warning) in
-                [(OUTAGE_METRIC, OUTAGE_WARNING), (COLD_WRITES_METRIC, COLD_WRITES_WARNING)]
-            {
-                causes.push((SamplingCause::from_metric(name, range.start_ms, range.end_ms), warning));
-            }
-        }
-
         let mut warnings = Vec::new();
-        for (cause, warning) in causes {
-            for tenant in tenants.all() {
-                if self.has_sampling_cause(tenant, cause).await {
+        for (cause, warning) in SamplingCause::list(source, range) {
+            for tenant in context.tenants() {
+                if self.has_sampling_cause(context, tenant, cause).await {
                     warnings.push(warning);
                     break;
                 }
@@ -271,22 +262,34 @@ impl ControlPlane {
         (!warnings.is_empty()).then(|| warnings.join("; "))
     }
 
-    /// Returns [`Self::sampling_warning`] for a SQL query, if `text` names spans or their metrics.
-    pub async fn sql_sampling_warning(&self, tenants: &TenantSet, text: &str) -> Option<String> {
-        let source = if names_span_metrics(text) {
-            CountSource::SpanMetrics
-        } else if text.to_ascii_lowercase().contains("spans") {
-            CountSource::Spans
-        } else {
-            return None;
-        };
+    /// Returns [`Self::sampling_warning`] for a rule over span metrics. A slow lookup must not delay alerts, so it
+    /// continues in the background, and the rule gets the last known result.
+    pub async fn rule_sampling_warning(
+        self: &Arc<Self>,
+        context: &QueryContext,
+        range: Period,
+    ) -> Option<String> {
+        let source = CountSource::SpanMetrics;
+        let (plane, task_context) = (Arc::clone(self), context.clone());
+        let lookup = tokio::spawn(async move { plane.sampling_warning(&task_context, source, range).await });
+        if let Ok(Ok(warning)) = timeout(RULE_WARNING_TIMEOUT, lookup).await {
+            return warning;
+        }
 
-        // The time range is unknown until the query is planned.
-        self.sampling_warning(tenants, source, Period { start_ms: 0, end_ms: i64::MAX }).await
+        let mut warnings = Vec::new();
+        for (cause, warning) in SamplingCause::list(source, range) {
+            let applied = |tenant: &Tenant| {
+                self.sampling_cache.lock().get(&(tenant.clone(), cause)).is_some_and(|(applies, _)| *applies)
+            };
+            if context.tenants().iter().any(applied) {
+                warnings.push(warning);
+            }
+        }
+        (!warnings.is_empty()).then(|| warnings.join("; "))
     }
 
     /// Returns whether a cause applies to a tenant, or the last known result if that cannot be loaded.
-    async fn has_sampling_cause(&self, tenant: &Tenant, cause: SamplingCause) -> bool {
+    async fn has_sampling_cause(&self, query: &QueryContext, tenant: &Tenant, cause: SamplingCause) -> bool {
         // A query starts no watcher, which would poll for minutes.
         let watcher = self.watchers.lock().get(tenant).filter(|_| cause == SamplingCause::Policy).cloned();
         let key = (tenant.clone(), cause);
@@ -301,7 +304,7 @@ impl ControlPlane {
         let load = async {
             match (cause, watcher) {
                 (SamplingCause::Metric { name, start_ms, end_ms }, _) => {
-                    self.has_metric(tenant, name, Period { start_ms, end_ms }).await
+                    self.has_metric(query, tenant, name, Period { start_ms, end_ms }).await
                 }
                 (_, Some(watcher)) => watcher.policies().await.map(|policies| policies.drops_traces()),
                 (_, None) => self.store(tenant).load().await.map(|policies| policies.drops_traces()),
@@ -320,8 +323,14 @@ impl ControlPlane {
         applies
     }
 
-    async fn has_metric(&self, tenant: &Tenant, name: &str, period: Period) -> Result<bool, Error> {
-        let context = self.engine.context(tenant.clone().into(), now_ms());
+    async fn has_metric(
+        &self,
+        query: &QueryContext,
+        tenant: &Tenant,
+        name: &str,
+        period: Period,
+    ) -> Result<bool, Error> {
+        let context = self.engine.context(tenant.clone().into(), now_ms()).with_permit_of(query);
         let session =
             CorrelationSession::new(&self.engine, context.with_partial_results(true).without_shard_wait());
         session.has_metric(name, period).await

@@ -28,12 +28,14 @@ mod registry;
 mod report;
 mod rollout;
 mod silence;
+mod span_counts;
 mod spec;
 mod store;
 mod watcher;
 
-pub use control_plane::{ControlPlane, CountSource, names_span_metrics};
+pub use control_plane::ControlPlane;
 pub use opamp::{AgentMessage, MAX_MESSAGE_BYTES, ServerMessage, encode_error};
+pub use span_counts::{CountSource, find_scanned_counts, reads_span_metrics, selects_span_metrics};
 pub use spec::{MAX_POLICY_BYTES, parse_policy};
 pub use store::PolicyChange;
 

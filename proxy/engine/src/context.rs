@@ -148,6 +148,13 @@ impl QueryContext {
         self
     }
 
+    /// Runs the query under the permit of `outer`, if that is the context of an admitted SQL query.
+    #[must_use]
+    pub fn with_permit_of(mut self, outer: &Self) -> Self {
+        self.is_admitted = outer.is_admitted;
+        self
+    }
+
     /// Makes the query read only the local cluster, without the cluster label.
     #[must_use]
     pub fn without_federation(mut self) -> Self {
@@ -266,6 +273,12 @@ impl QueryContext {
     #[must_use]
     pub fn now_ms(&self) -> i64 {
         self.now_ms
+    }
+
+    /// Returns the query's tenants.
+    #[must_use]
+    pub fn tenants(&self) -> &[Tenant] {
+        self.tenants.all()
     }
 
     /// Returns the query's only tenant.

@@ -3,9 +3,8 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use tricord_agent_control::ControlPlane;
 use tricord_auth::Authenticator;
-use tricord_proxy_engine::{QueryContext, TenantSet};
+use tricord_proxy_engine::QueryContext;
 use tricord_proxy_sql::datafusion::scalar::ScalarValue;
 use tricord_proxy_sql::{PostgresSession, QueryDescription, SqlEngine, SqlQuery, SqlResult};
 use tricord_runtime::now_ms;
@@ -21,7 +20,6 @@ pub(crate) type Parameters = HashMap<String, ScalarValue>;
 /// Runs queries on behalf of one client.
 pub(crate) struct QueryRunner {
     pub(crate) sql: Arc<SqlEngine>,
-    pub(crate) control_plane: Arc<ControlPlane>,
     pub(crate) authenticator: Authenticator,
     pub(crate) client: AuthenticatedClient,
     pub(crate) process_id: i32,
@@ -42,13 +40,8 @@ impl QueryRunner {
         parameters: Parameters,
         cursors: Vec<String>,
     ) -> Result<SqlResult> {
-        let mut query = self.query(text, parameters, cursors);
-        let tenants = TenantSet::from(self.client.tenant.clone());
-        let full_text = query.text_with_parameters();
-        query.warning = self.control_plane.sql_sampling_warning(&tenants, &full_text).await;
-
         let context = self.authorize().await?;
-        Ok(self.sql.execute(context, query).await?)
+        Ok(self.sql.execute(context, self.query(text, parameters, cursors)).await?)
     }
 
     /// Checks the client's credentials against the current configuration, and returns a query's context.

@@ -7,7 +7,6 @@ use pgwire::messages::PgWireFrontendMessage;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
-use tricord_agent_control::ControlPlane;
 use tricord_auth::Authenticator;
 use tricord_proxy_sql::SqlEngine;
 use tricord_runtime::{FairScheduler, Metrics, Shutdown, TenantSemaphore, fair_scheduler};
@@ -35,8 +34,6 @@ const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 pub struct PostgresDeps {
     /// Runs the queries.
     pub sql: Arc<SqlEngine>,
-    /// Provides the warnings about counts of spans.
-    pub control_plane: Arc<ControlPlane>,
     /// Provides the TLS configuration and checks credentials.
     pub authenticator: Authenticator,
     /// Charges the work of a session to its tenant.
@@ -134,7 +131,6 @@ async fn serve_client(
     let database = client.tenant.clone();
     let runner = QueryRunner {
         sql: Arc::clone(&deps.sql),
-        control_plane: Arc::clone(&deps.control_plane),
         authenticator: deps.authenticator.clone(),
         client,
         process_id: cancel.key.0,

@@ -12,6 +12,7 @@ use tokio::runtime::{Handle, Runtime};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
+use tricord_agent_control::ControlPlane;
 use tricord_fragment::sql::SerializedPlan;
 use tricord_model::allocation;
 use tricord_proxy_engine::resources::QueryResources;
@@ -54,6 +55,7 @@ pub struct SqlSettings {
 /// writes on the process's main runtime.
 pub struct SqlEngine {
     engine: Arc<Engine>,
+    control_plane: Arc<ControlPlane>,
     /// Returns a session with the functions and settings that all queries share.
     ///
     /// The trait object hides `SessionState`, which contains the whole SQL syntax tree. The compiler would
@@ -73,7 +75,11 @@ impl SqlEngine {
     ///
     /// # Errors
     /// Fails if the runtime's threads cannot be started.
-    pub fn new(engine: Arc<Engine>, settings: &SqlSettings) -> Result<Self, SqlError> {
+    pub fn new(
+        engine: Arc<Engine>,
+        control_plane: Arc<ControlPlane>,
+        settings: &SqlSettings,
+    ) -> Result<Self, SqlError> {
         tricord_sql::memory::meter_spawned_tasks();
 
         let spill = SpillDirectory::open(settings.spill_dir.as_deref(), settings.max_spill_bytes)?;
@@ -90,6 +96,7 @@ impl SqlEngine {
             partitions: template.config().target_partitions(),
             new_session: Arc::new(move || template.clone()),
             engine,
+            control_plane,
             spill,
             max_rows: settings.max_rows,
             spawner: runtime.handle().clone(),
@@ -124,7 +131,8 @@ impl SqlEngine {
         query: SqlQuery,
     ) -> Result<QueryDescription, SqlError> {
         let (context, permit) = admit(&self.engine, context).await?;
-        let scope = Arc::new(QueryScope::new(Arc::clone(&self.engine), context.clone(), &query));
+        let scope =
+            Arc::new(QueryScope::new(Arc::clone(&self.engine), &self.control_plane, context.clone(), &query));
         let new_session = Arc::clone(&self.new_session);
         let memory = self.engine.memory().query();
         let _guard = memory.claim();
@@ -148,7 +156,7 @@ impl SqlEngine {
 
     async fn start_query(&self, context: QueryContext, query: SqlQuery) -> Result<SqlResult, SqlError> {
         let (context, permit) = admit(&self.engine, context).await?;
-        let scope = Arc::new(QueryScope::new(Arc::clone(&self.engine), context, &query));
+        let scope = Arc::new(QueryScope::new(Arc::clone(&self.engine), &self.control_plane, context, &query));
 
         // The reservation of the memory pool must belong to the query.
         let memory = self.engine.memory().query();

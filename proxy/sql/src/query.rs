@@ -22,8 +22,8 @@ pub struct SqlQuery {
     pub time_zone: Option<String>,
     /// The session of a PostgreSQL client, whose queries can also read `pg_catalog`.
     pub session: Option<Arc<PostgresSession>>,
-    /// A warning to add to those of the result.
-    pub warning: Option<String>,
+    /// Whether to look up the reasons why counts of spans can be wrong.
+    pub checks_span_counts: bool,
 }
 
 impl SqlQuery {
@@ -37,16 +37,8 @@ impl SqlQuery {
             fixed_now_ns: None,
             time_zone: None,
             session: None,
-            warning: None,
+            checks_span_counts: true,
         }
-    }
-
-    /// Returns the text, followed by the value of each text parameter.
-    #[must_use]
-    pub fn text_with_parameters(&self) -> String {
-        let values: Vec<&str> =
-            self.parameters.values().filter_map(|value| value.try_as_str().flatten()).collect();
-        format!("{} {}", self.text, values.join(" "))
     }
 }
 

@@ -143,6 +143,8 @@ impl ScheduledJob<'_> {
             let value = ScalarValue::TimestampNanosecond(Some(time_ns), Some(TIME_ZONE.into()));
             query.parameters.insert(name.to_owned(), value);
         }
+        // A job reports no warnings.
+        query.checks_span_counts = false;
         query.fixed_now_ns = Some(period.end.saturating_mul(NANOS_PER_MS));
         let context = self.sql.engine().federated_context(self.store.tenant.clone().into(), now_ms(), "");
         let result = self.sql.execute(context, query).await?;

@@ -8,6 +8,8 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio_util::task::AbortOnDropHandle;
 use tracing::{Instrument, Span};
+use tricord_agent_control::{ControlPlane, CountSource};
+use tricord_correlation::Period;
 use tricord_fragment::FragmentStats;
 use tricord_model::downsampling::{RESOLUTION_NOTICE, format_interval};
 use tricord_proxy_engine::scatter::{CallReport, MissingShard};
@@ -35,6 +37,8 @@ pub struct QueryReport {
 /// Gives the tables of a query access to the engine, and collects their warnings.
 pub(crate) struct QueryScope {
     engine: Arc<Engine>,
+    /// `None` if the query needs no warnings about counts of spans.
+    control_plane: Option<Arc<ControlPlane>>,
     context: QueryContext,
     /// The runtime of the request. Connections to data nodes must not end up on the busy SQL runtime.
     io_runtime: Handle,
@@ -46,18 +50,21 @@ pub(crate) struct QueryScope {
 
 impl QueryScope {
     /// Creates the scope of a query that has been admitted, on the runtime of its request.
-    pub(crate) fn new(engine: Arc<Engine>, context: QueryContext, query: &SqlQuery) -> Self {
+    pub(crate) fn new(
+        engine: Arc<Engine>,
+        control_plane: &Arc<ControlPlane>,
+        context: QueryContext,
+        query: &SqlQuery,
+    ) -> Self {
         Self {
             now_ns: query.fixed_now_ns.unwrap_or(context.now_ms().saturating_mul(NANOS_PER_MS)),
             pushdown: query.pushdown,
             engine,
+            control_plane: query.checks_span_counts.then(|| Arc::clone(control_plane)),
             context,
             io_runtime: Handle::current(),
             span: Span::current(),
-            report: Mutex::new(QueryReport {
-                warnings: Vec::from_iter(query.warning.clone()),
-                ..QueryReport::default()
-            }),
+            report: Mutex::default(),
         }
     }
 
@@ -71,6 +78,18 @@ impl QueryScope {
         let joined = AbortOnDropHandle::new(self.io_runtime.spawn(MeteredFuture::new(call))).await;
         let result = joined.unwrap_or_else(|error| Err(EngineError::Internal(error.to_string())));
         Ok(result.map_err(SqlError::Engine)?)
+    }
+
+    /// Warns if counts of the spans in `range` can be wrong. The lookup runs under the query's permit.
+    pub(crate) async fn check_span_counts(&self, source: CountSource, range: Period) -> Result<()> {
+        let Some(control_plane) = self.control_plane.clone() else { return Ok(()) };
+        let lookup = self.call(move |_, context| async move {
+            Ok(control_plane.sampling_warning(&context, source, range).await)
+        });
+        if let Some(warning) = lookup.await? {
+            self.warn(warning);
+        }
+        Ok(())
     }
 
     pub(crate) fn report_missing(&self, missing: Vec<MissingShard>) {

@@ -7,13 +7,14 @@ use datafusion::catalog::{Session, TableProvider};
 use datafusion::error::Result;
 use datafusion::logical_expr::{Expr, TableProviderFilterPushDown, TableType};
 use datafusion::physical_plan::ExecutionPlan;
+use tricord_agent_control::find_scanned_counts;
 use tricord_fragment::sql::{ScanColumn, StoredTable, TableScan};
 use tricord_sql::schema::{scan_schema, table_columns};
 
 use crate::cluster_condition::cluster_condition;
 use crate::physical::TableScanExec;
 use crate::predicates::{exact_time_range, line_substrings, scan_conditions, time_range};
-use crate::scan_future::{ScanFuture, ready_scan};
+use crate::scan_future::ScanFuture;
 use crate::scope::QueryScope;
 
 const TIME_COLUMNS: &[&str] = &["time", "time_ns"];
@@ -39,18 +40,13 @@ impl StoredTableProvider {
         Self { table: self.table, schema: scan_schema(&columns), columns, scope: Arc::clone(&self.scope) }
     }
 
-    fn plan_scan(
-        &self,
-        projection: Option<&[usize]>,
-        filters: &[Expr],
-        session: &dyn Session,
-    ) -> Arc<dyn ExecutionPlan> {
+    fn plan_scan(&self, projection: Option<&[usize]>, filters: &[Expr], session: &dyn Session) -> TableScan {
         let project = |indexes: &[usize]| indexes.iter().map(|index| self.columns[*index].clone()).collect();
         let (start_ns, end_ns) = time_range(filters, TIME_COLUMNS);
         let mut conditions = scan_conditions(self.table, filters);
         conditions.extend(cluster_condition(session, self.scope.context(), self.table, filters));
 
-        let scan = TableScan {
+        TableScan {
             table: self.table,
             columns: projection.map_or_else(|| self.columns.clone(), project),
             start_ns,
@@ -58,8 +54,7 @@ impl StoredTableProvider {
             line_substrings: line_substrings(filters),
             line_members: Vec::new(),
             conditions,
-        };
-        Arc::new(TableScanExec::new(scan, session.config().target_partitions(), Arc::clone(&self.scope)))
+        }
     }
 }
 
@@ -94,6 +89,16 @@ impl TableProvider for StoredTableProvider {
         'c: 'future,
         'd: 'future,
     {
-        ready_scan(Ok(self.plan_scan(projection, filters, session)))
+        let scan = self.plan_scan(projection, filters, session);
+        let partitions = session.config().target_partitions();
+        let scope = Arc::clone(&self.scope);
+        Box::pin(async move {
+            // Planning precedes the first row, so the warning is in time for the headers of a response.
+            if let Some((source, range)) = find_scanned_counts(&scan) {
+                scope.check_span_counts(source, range).await?;
+            }
+            let plan: Arc<dyn ExecutionPlan> = Arc::new(TableScanExec::new(scan, partitions, scope));
+            Ok(plan)
+        })
     }
 }

@@ -6,12 +6,12 @@ use axum::Router;
 use axum::body::Body;
 use axum::extract::{Request, State};
 use axum::http::HeaderMap;
-use tricord_agent_control::{CountSource, names_span_metrics};
+use tricord_agent_control::{CountSource, find_scanned_counts, reads_span_metrics, selects_span_metrics};
 use tricord_api::types::admin::{FederationMember, FederationStatus};
 use tricord_api::{BindEndpoint, routes};
 use tricord_correlation::Period;
 use tricord_federation::protocol::{CONTENT_TYPE, SHARD_STRIDE_PARAMETER, encode_response};
-use tricord_fragment::sql::{ScanCondition, SqlRows, StoredTable, ValueTest};
+use tricord_fragment::sql::SqlRows;
 use tricord_fragment::{Fragment, FragmentBody, Partial, PartialBody};
 use tricord_model::time_units::NANOS_PER_MS;
 use tricord_promql::parser::parse;
@@ -70,33 +70,21 @@ fn find_span_counts(proxy: &Proxy, body: &FragmentBody) -> Option<(CountSource, 
     let spans = |start_ns: i64| {
         Some((CountSource::Spans, Period { start_ms: start_ns / NANOS_PER_MS, end_ms: i64::MAX }))
     };
-    let selects_span_metrics = |condition: &ScanCondition| match &condition.test {
-        ValueTest::OneOf(values) => values.iter().any(|value| names_span_metrics(value)),
-        ValueTest::Contains(text) => names_span_metrics(text),
-    };
 
     match body {
-        FragmentBody::Promql(query) if names_span_metrics(&query.expr) => {
+        FragmentBody::Promql(query) => {
             let expr = parse(&query.expr, &proxy.engine().settings().parser_options()).ok()?;
-            Some((CountSource::SpanMetrics, promql::expr_read_range(&expr, query.grid, query.lookback_ms)))
+            reads_span_metrics(&expr).then(|| {
+                (CountSource::SpanMetrics, promql::expr_read_range(&expr, query.grid, query.lookback_ms))
+            })
         }
-        FragmentBody::Raw(query)
-            if query.matchers.iter().flatten().any(|matcher| names_span_metrics(&matcher.value)) =>
-        {
+        FragmentBody::Raw(query) if query.matchers.iter().any(|matchers| selects_span_metrics(matchers)) => {
             Some((CountSource::SpanMetrics, Period { start_ms: query.start_ms, end_ms: query.end_ms }))
         }
-        FragmentBody::Sql(sql)
-            if sql.scan.table == StoredTable::Samples
-                && sql.scan.conditions.iter().any(selects_span_metrics) =>
-        {
-            let [start_ms, end_ms] =
-                [sql.scan.start_ns, sql.scan.end_ns].map(|time_ns| time_ns / NANOS_PER_MS);
-            Some((CountSource::SpanMetrics, Period { start_ms, end_ms }))
-        }
+        FragmentBody::Sql(sql) => find_scanned_counts(&sql.scan),
         // The warnings about stored spans do not depend on the end of the range.
         FragmentBody::TraceqlSeries(query) => spans(query.first_ns.saturating_sub(query.step_ns)),
         FragmentBody::OperationStats(query) => spans(i64::try_from(query.start_ns).ok()?),
-        FragmentBody::Sql(sql) if sql.scan.table == StoredTable::Spans => spans(sql.scan.start_ns),
         _ => None,
     }
 }

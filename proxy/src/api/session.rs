@@ -48,7 +48,7 @@ impl Proxy {
         source: CountSource,
         range: Period,
     ) -> Option<String> {
-        self.control_plane().sampling_warning(&context.tenants, source, range).await
+        self.control_plane().sampling_warning(&self.query_context(context), source, range).await
     }
 
     /// Returns the context for the queries of a request, with its `partial_response` applied.

@@ -2,15 +2,21 @@
 
 use std::sync::Arc;
 
+use tricord_agent_control::{ControlPlane, reads_span_metrics};
 use tricord_model::{DeletionSpec, DeletionTarget, RecordedDeletion, Tenant};
 use tricord_promql::value::EvalGrid;
 use tricord_proxy_engine::federation::SkippedMemberPolicy;
-use tricord_proxy_engine::{Engine, Error, deletion_log, rules};
+use tricord_proxy_engine::{Engine, Error, deletion_log, promql, rules};
 use tricord_ruler::{BackendError, QueryBackend, QueryOutput, QueryScope};
 use tricord_rules::{QueryLanguage, RuleExpression};
 
 /// Runs the ruler's queries in the proxy's query engine.
-pub struct ProxyQueryBackend(pub Arc<Engine>);
+pub struct ProxyQueryBackend {
+    /// Runs the queries.
+    pub engine: Arc<Engine>,
+    /// Provides the warnings about counts of spans.
+    pub control_plane: Arc<ControlPlane>,
+}
 
 #[async_trait::async_trait]
 impl QueryBackend for ProxyQueryBackend {
@@ -21,7 +27,7 @@ impl QueryBackend for ProxyQueryBackend {
         grid: EvalGrid,
         scope: QueryScope,
     ) -> Result<QueryOutput, BackendError> {
-        let engine = &self.0;
+        let engine = &self.engine;
         let context = rules::create_context(engine, tenants).map_err(classify_error)?;
         let context = match scope {
             QueryScope::AllMembers => context.with_skipped_member_policy(SkippedMemberPolicy::Reject),
@@ -33,13 +39,19 @@ impl QueryBackend for ProxyQueryBackend {
         };
 
         let text = expression.text();
+        let mut sampling_warning = None;
         let result = match (expression.language(), expression.promql()) {
             (QueryLanguage::LogQl, _) => rules::evaluate_logql(engine, context.clone(), text, grid).await,
             (QueryLanguage::TraceQl, _) => {
                 rules::evaluate_traceql(engine, context.clone(), &expression.query_text(), grid).await
             }
             (QueryLanguage::PromQl, Some(expr)) => {
-                rules::evaluate_promql(engine, context.clone(), expr, text, grid).await
+                let result = rules::evaluate_promql(engine, context.clone(), expr, text, grid).await;
+                if result.is_ok() && reads_span_metrics(expr) {
+                    let range = promql::expr_read_range(expr, grid, self.lookback_ms());
+                    sampling_warning = self.control_plane.rule_sampling_warning(&context, range).await;
+                }
+                result
             }
             (QueryLanguage::PromQl, None) => {
                 Err(Error::Internal("PromQL expression has no syntax tree".to_owned()))
@@ -51,20 +63,22 @@ impl QueryBackend for ProxyQueryBackend {
         }
 
         let rules::RuleValue { value, missing_members } = result;
-        Ok(QueryOutput { value, warnings: context.warnings(), missing_members })
+        let mut warnings = context.warnings();
+        warnings.extend(sampling_warning);
+        Ok(QueryOutput { value, warnings, missing_members })
     }
 
     async fn last_delete_ms(&self, tenants: &[Tenant], since_ms: i64) -> Result<Option<i64>, BackendError> {
-        let deletes = list_sample_deletes(&self.0, tenants, since_ms).await.map_err(classify_error)?;
+        let deletes = list_sample_deletes(&self.engine, tenants, since_ms).await.map_err(classify_error)?;
         Ok(deletes.last().map(|(time_ms, _)| *time_ms))
     }
 
     fn lookback_ms(&self) -> i64 {
-        self.0.settings().lookback_ms
+        self.engine.settings().lookback_ms
     }
 
     fn is_federated(&self, tenants: &[Tenant]) -> bool {
-        let federation = self.0.federation();
+        let federation = self.engine.federation();
         tenants.iter().any(|tenant| federation.members_for(tenant).any(|member| member.client.is_some()))
     }
 }

@@ -2,13 +2,14 @@
 
 use datafusion::arrow::datatypes::{DataType, SchemaRef};
 use datafusion::error::Result;
+use tricord_agent_control::{CountSource, reads_span_metrics};
 use tricord_model::downsampling::RESOLUTION_NOTICE;
 use tricord_model::{FloatHistogram, Labels, SeriesPoints};
 use tricord_promql::ast::ValueType;
 use tricord_promql::parser::parse;
 use tricord_promql::value::{EvalGrid, QueryValue, SeriesColumn, is_absent};
 use tricord_proxy_engine::Error;
-use tricord_proxy_engine::promql::{QueryRequest, execute};
+use tricord_proxy_engine::promql::{QueryRequest, execute, read_range};
 use tricord_sql::json::{histogram_json, series_labels_json};
 use tricord_sql::schema::{NANOS_PER_MS, TEXT, timestamp_type};
 
@@ -67,9 +68,13 @@ async fn evaluate(
             count_steps: false,
             limit: 0,
         };
-        execute(&engine, &query).await
+        let counted_range = reads_span_metrics(&query.expr).then(|| read_range(&engine, &query));
+        execute(&engine, &query).await.map(|result| (result, counted_range))
     });
-    let result = run.await?;
+    let (result, counted_range) = run.await?;
+    if let Some(range) = counted_range {
+        request.scope.check_span_counts(CountSource::SpanMetrics, range).await?;
+    }
     request.scope.report_missing(result.missing);
     // A SQL result has no infos, so the resolution of downsampled data becomes a warning.
     for info in result.annotations.infos.iter().filter(|info| info.contains(RESOLUTION_NOTICE)) {

@@ -9,13 +9,15 @@ use std::ops::Range;
 use datafusion::arrow::datatypes::{DataType, SchemaRef};
 use datafusion::error::Result;
 use futures::stream::{self, StreamExt, TryStreamExt};
+use tricord_agent_control::CountSource;
+use tricord_correlation::Period;
 use tricord_fragment::trace::{MatchedSpan, TraceSummary, TraceqlSearch};
 use tricord_model::{TraceId, protobuf};
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::resources::QueryResources;
 use tricord_proxy_engine::traceql::{SERVICE_NAME, TraceQueryExecutor};
 use tricord_sql::json::attributes_json;
-use tricord_sql::schema::{TEXT, timestamp_type};
+use tricord_sql::schema::{NANOS_PER_MS, TEXT, timestamp_type};
 use tricord_traceql::ast::{Attribute, Body, Intrinsic, Scope, Stage};
 use tricord_traceql::search::local_filter;
 
@@ -57,6 +59,9 @@ pub(super) async fn fetch(request: ScanRequest, arguments: CallArguments) -> Res
     let (text, (start_ns, end_ns)) = (arguments.text("query")?, arguments.range_ns()?);
     // The parser is recursive, so it runs on the same threads as for the Tempo API.
     let (query, is_span_local) = request.scope.call(move |_, _| async move { plan_search(&text) }).await?;
+    let period = Period { start_ms: start_ns / NANOS_PER_MS, end_ms: end_ns / NANOS_PER_MS };
+    request.scope.check_span_counts(CountSource::Spans, period).await?;
+
     let range = start_ns.unsigned_abs()..end_ns.unsigned_abs();
     let ranges = if range.is_empty() { Vec::new() } else { vec![range] };
     let reader = SearchReader { request, query, is_span_local, ranges, is_partial: false };

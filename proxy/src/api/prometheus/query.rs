@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use axum::extract::State;
-use tricord_agent_control::{CountSource, names_span_metrics};
+use tricord_agent_control::{CountSource, reads_span_metrics};
 use tricord_api::time::parse_duration;
 use tricord_promql::ast::{Expr, ValueType};
 use tricord_promql::format::pretty;
@@ -136,7 +136,7 @@ async fn execute_query(
     request: QueryRequest,
     shape: ResultShape,
 ) -> Result<JsonReply, Error> {
-    let sampling_warning = if names_span_metrics(&request.text) {
+    let sampling_warning = if reads_span_metrics(&request.expr) {
         let range = promql::read_range(proxy.engine(), &request);
         proxy.sampling_warning(context, CountSource::SpanMetrics, range).await
     } else {

@@ -68,10 +68,7 @@ async fn read_ahead(
     context: &RequestContext,
     params: SqlParams,
 ) -> Result<(EncodedResult, Vec<u8>), Error> {
-    let mut request = SqlRequest::parse(params)?;
-    let text = request.query.text_with_parameters();
-    request.query.warning = proxy.control_plane().sql_sampling_warning(&context.tenants, &text).await;
-
+    let request = SqlRequest::parse(params)?;
     let query_context = context_with_timeout(proxy, context)?;
     let mut result = EncodedResult::start(proxy, query_context, request).await?;
     let mut first = result.next_chunk(READ_AHEAD_BYTES).await?;
