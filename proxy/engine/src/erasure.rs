@@ -17,6 +17,7 @@ use tricord_model::{
 };
 use tricord_routing::{NodeRole, STORE_FORMAT_LEVEL, trace_shard};
 use tricord_runtime::now_ms;
+use tricord_traceql::spans::SERVICE_NAME;
 use tricord_wire::proto::datanode::{NodeStatusRequest, NodeStatusResponse};
 
 use crate::delete::reject_cluster_label;
@@ -28,7 +29,6 @@ use crate::merge::trace::{merge_spans, merge_traces};
 use crate::scatter::{ReplicaSelection, ShardSelection};
 use crate::session::QuerySession;
 use crate::tags::check_deletion;
-use crate::traceql::SERVICE_NAME;
 
 /// Maximum number of traces that one search finds, which is the limit of the data nodes.
 pub const MAX_FOUND_TRACES: usize = 10_000;

@@ -15,11 +15,12 @@ use tricord_fragment::trace::{MatchedSpan, TraceSummary, TraceqlSearch};
 use tricord_model::{TraceId, protobuf};
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::resources::QueryResources;
-use tricord_proxy_engine::traceql::{SERVICE_NAME, TraceQueryExecutor};
+use tricord_proxy_engine::traceql::TraceQueryExecutor;
 use tricord_sql::json::attributes_json;
 use tricord_sql::schema::{NANOS_PER_MS, TEXT, timestamp_type};
 use tricord_traceql::ast::{Attribute, Body, Intrinsic, Scope, Stage};
 use tricord_traceql::search::local_filter;
+use tricord_traceql::spans::SERVICE_NAME;
 
 use super::arguments::CallArguments;
 use super::lazy_table::{BatchStream, ScanRequest};
