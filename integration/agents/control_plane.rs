@@ -152,6 +152,7 @@ async fn requests_under_a_sampling_policy_are_weighted_or_marked() -> Result<()>
     for cause in ["root_sampled", "outage_intervals"] {
         client.import(&format!("traces_spanmetrics_{cause}_total{{slot=\"0\"}} 1 {past_s}000\n")).await?;
     }
+    client.import(&format!("pinpoint_transactions_total{{type=\"sampled_new\"}} 1 {past_s}000\n")).await?;
     for (query, has_warnings) in [
         ("rate(traces_spanmetrics_calls_total[4d])", true),
         ("traces_spanmetrics_calls_total", false),
@@ -163,7 +164,7 @@ async fn requests_under_a_sampling_policy_are_weighted_or_marked() -> Result<()>
         eventually(TIMEOUT, || async {
             let text = client.get("/api/v1/query", &[("query", query)]).await?.success()?.text();
             let found = ["only in root spans", "shard was unavailable"].map(|warning| text.contains(warning));
-            ensure!(found == [has_warnings; 2], "{query}: {text}");
+            ensure!(found == [has_warnings; 2] && !text.contains("Pinpoint"), "{query}: {text}");
             Ok(())
         })
         .await?;

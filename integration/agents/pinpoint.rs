@@ -166,12 +166,21 @@ async fn serves_statistics_stack_traces_and_sessions() -> Result<()> {
         (r#"sum(pinpoint_memory_limit_bytes{job="shop", instance="shop-1"})"#, 4096.0),
         (r#"pinpoint_gc_time_seconds_total{type="young"}"#, 1.5),
         (r#"pinpoint_cpu_utilization_ratio{type="process"}"#, 0.25),
-        ("sum(pinpoint_transactions_total)", 20.0),
+        ("sum(pinpoint_transactions_total)", 400.0),
+        (r#"count(pinpoint_transactions_total{type!~"sampled_.*"})"#, 1.0),
         ("pinpoint_active_requests", 7.0),
         (r#"target_info{host_name="host-a", process_pid="4242"}"#, 1.0),
     ] {
         wait_for_value(&client, query, expected).await?;
     }
+
+    eventually(TIMEOUT, || async {
+        let response =
+            client.get_json("/api/v1/query", &[("query", "traces_spanmetrics_calls_total")]).await?;
+        ensure!(response["warnings"].to_string().contains("Pinpoint agent"), "{response}");
+        Ok(())
+    })
+    .await?;
 
     let report = pinpoint::exception_report(now_ms() - 1000);
     send_request(&address, "/v1.Metadata/RequestExceptionMetaData", report).await?;

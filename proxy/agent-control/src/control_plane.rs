@@ -9,10 +9,12 @@ use prometheus_client::metrics::counter::Counter;
 use tokio::runtime::Handle;
 use tokio::time::{sleep, timeout};
 use tricord_api::types::agents::{AgentIdentity, AgentList, AgentListParams, PolicyReport, SamplingRates};
-use tricord_correlation::{CorrelationSession, Period};
+use tricord_correlation::Period;
+use tricord_fragment::LabelQuery;
 use tricord_model::time_units::HOUR_MS;
-use tricord_model::{ROOT_SAMPLED_METRIC, Tenant};
+use tricord_model::{METRIC_NAME, MatchOp, Matcher, ROOT_SAMPLED_METRIC, Tenant};
 use tricord_proxy_engine::edit_lock::Precondition;
+use tricord_proxy_engine::lookup::list_label_values;
 use tricord_proxy_engine::{Engine, Error, QueryContext, stored_tenants};
 use tricord_runtime::{Metrics, Shutdown, now_ms};
 
@@ -41,46 +43,51 @@ const SAMPLING_WARNING: &str = "an agent policy samples traces, or has done so; 
      their sampling rate can be too low";
 const ROOT_SAMPLED_WARNING: &str = "a Jaeger sampler records its sampling rate only in root spans, or a rate is \
      invalid; counts of spans can be too low, but entities apply Jaeger's rates";
-/// The span metric that has samples while counts cannot be delivered.
-const OUTAGE_METRIC: &str = "traces_spanmetrics_outage_intervals_total";
 const OUTAGE_WARNING: &str =
     "a shard was unavailable in this time range; span metrics and the service graph can be late or too low";
-/// The span metric that has samples when spans arrive for a day in cold storage.
-const COLD_WRITES_METRIC: &str = "traces_spanmetrics_cold_writes_total";
 const COLD_WRITES_WARNING: &str = "spans arrived for a day in cold storage; if they were resent, span metrics \
      and the service graph count them twice";
+const PINPOINT_WARNING: &str = "a Pinpoint agent did not trace all requests; counts of spans can be too low";
+/// The metrics whose series cause a warning.
+const CAUSE_METRICS: [(&str, &str); 4] = [
+    (ROOT_SAMPLED_METRIC, ROOT_SAMPLED_WARNING),
+    ("pinpoint_transactions_total", PINPOINT_WARNING),
+    ("traces_spanmetrics_outage_intervals_total", OUTAGE_WARNING),
+    ("traces_spanmetrics_cold_writes_total", COLD_WRITES_WARNING),
+];
 
-/// A reason why counts of spans can be too low.
+type Warnings = Vec<&'static str>;
+
+/// A lookup of reasons why counts of spans can be wrong.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
-enum SamplingCause {
+enum CauseLookup {
     Policy,
-    /// The metric `name` has series in the time range.
-    Metric {
-        name: &'static str,
+    /// Finds the [`CAUSE_METRICS`] that have series in the time range.
+    Metrics {
         start_ms: i64,
         end_ms: i64,
     },
 }
 
-impl SamplingCause {
+impl CauseLookup {
     /// Extends the range to whole hours, so that successive queries share a cache entry.
-    fn from_metric(name: &'static str, start_ms: i64, end_ms: i64) -> Self {
+    fn from_range(start_ms: i64, end_ms: i64) -> Self {
         let now_ms = now_ms();
         let start_of_hour = |time_ms: i64| time_ms.min(now_ms).max(0) / HOUR_MS * HOUR_MS;
-        Self::Metric { name, start_ms: start_of_hour(start_ms), end_ms: start_of_hour(end_ms) + HOUR_MS }
+        Self::Metrics { start_ms: start_of_hour(start_ms), end_ms: start_of_hour(end_ms) + HOUR_MS }
     }
 
-    /// Returns the possible causes for the counts of `range`, each with its warning.
+    /// Returns the possible warnings for the counts of `range`, each with the lookup that decides it.
     fn list(source: CountSource, range: Period) -> Vec<(Self, &'static str)> {
-        // The metric has the arrival time of a span, which can be any time after the span's own.
-        let root_sampled = Self::from_metric(ROOT_SAMPLED_METRIC, range.start_ms, i64::MAX);
-        let mut causes = vec![(Self::Policy, SAMPLING_WARNING), (root_sampled, ROOT_SAMPLED_WARNING)];
+        let in_range = Self::from_range(range.start_ms, range.end_ms);
+        let mut causes = vec![
+            (Self::Policy, SAMPLING_WARNING),
+            // The metric has the arrival time of a span, which can be any time after the span's own.
+            (Self::from_range(range.start_ms, i64::MAX), ROOT_SAMPLED_WARNING),
+            (in_range, PINPOINT_WARNING),
+        ];
         if source == CountSource::SpanMetrics {
-            for (name, warning) in
-                [(OUTAGE_METRIC, OUTAGE_WARNING), (COLD_WRITES_METRIC, COLD_WRITES_WARNING)]
-            {
-                causes.push((Self::from_metric(name, range.start_ms, range.end_ms), warning));
-            }
+            causes.extend([(in_range, OUTAGE_WARNING), (in_range, COLD_WRITES_WARNING)]);
         }
         causes
     }
@@ -90,8 +97,8 @@ impl SamplingCause {
 pub struct ControlPlane {
     engine: Arc<Engine>,
     watchers: Mutex<HashMap<Tenant, Arc<PolicyWatcher>>>,
-    /// Whether a cause applies to a tenant, and when that must be checked again.
-    sampling_cache: Mutex<HashMap<(Tenant, SamplingCause), (bool, Instant)>>,
+    /// The result of a lookup for a tenant, and when it must be repeated.
+    sampling_cache: Mutex<HashMap<(Tenant, CauseLookup), (Warnings, Instant)>>,
     shutdown: Shutdown,
     messages: Counter,
     halts: Counter,
@@ -241,8 +248,8 @@ impl ControlPlane {
     }
 
     /// Returns the reasons why counts of the spans in `range` can be wrong: a stored revision of a policy drops traces,
-    /// spans lack their sampling rate, or span metrics had an outage or a cold write. The caller must hold no query
-    /// permit, unless `context` is that of an admitted SQL query.
+    /// or one of the `CAUSE_METRICS` has series. The caller must hold no query permit, unless `context` is that of an
+    /// admitted SQL query.
     #[tricord_runtime::boxed_future]
     pub async fn sampling_warning(
         &self,
@@ -250,16 +257,7 @@ impl ControlPlane {
         source: CountSource,
         range: Period,
     ) -> Option<String> {
-        let mut warnings = Vec::new();
-        for (cause, warning) in SamplingCause::list(source, range) {
-            for tenant in context.tenants() {
-                if self.has_sampling_cause(context, tenant, cause).await {
-                    warnings.push(warning);
-                    break;
-                }
-            }
-        }
-        (!warnings.is_empty()).then(|| warnings.join("; "))
+        self.join_warnings(context, source, range, false).await
     }
 
     /// Returns [`Self::sampling_warning`] for a rule over span metrics. A slow lookup must not delay alerts, so it
@@ -272,68 +270,92 @@ impl ControlPlane {
         let source = CountSource::SpanMetrics;
         let (plane, task_context) = (Arc::clone(self), context.clone());
         let lookup = tokio::spawn(async move { plane.sampling_warning(&task_context, source, range).await });
-        if let Ok(Ok(warning)) = timeout(RULE_WARNING_TIMEOUT, lookup).await {
-            return warning;
+        match timeout(RULE_WARNING_TIMEOUT, lookup).await {
+            Ok(Ok(warning)) => warning,
+            _ => self.join_warnings(context, source, range, true).await,
         }
+    }
 
+    async fn join_warnings(
+        &self,
+        context: &QueryContext,
+        source: CountSource,
+        range: Period,
+        is_cache_only: bool,
+    ) -> Option<String> {
         let mut warnings = Vec::new();
-        for (cause, warning) in SamplingCause::list(source, range) {
-            let applied = |tenant: &Tenant| {
-                self.sampling_cache.lock().get(&(tenant.clone(), cause)).is_some_and(|(applies, _)| *applies)
-            };
-            if context.tenants().iter().any(applied) {
-                warnings.push(warning);
+        for (lookup, warning) in CauseLookup::list(source, range) {
+            for tenant in context.tenants() {
+                if self.find_warnings(context, tenant, lookup, is_cache_only).await.contains(&warning) {
+                    warnings.push(warning);
+                    break;
+                }
             }
         }
         (!warnings.is_empty()).then(|| warnings.join("; "))
     }
 
-    /// Returns whether a cause applies to a tenant, or the last known result if that cannot be loaded.
-    async fn has_sampling_cause(&self, query: &QueryContext, tenant: &Tenant, cause: SamplingCause) -> bool {
+    /// Returns the result of a lookup for a tenant, or the last known result if it cannot be loaded.
+    async fn find_warnings(
+        &self,
+        query: &QueryContext,
+        tenant: &Tenant,
+        lookup: CauseLookup,
+        is_cache_only: bool,
+    ) -> Warnings {
         // A query starts no watcher, which would poll for minutes.
-        let watcher = self.watchers.lock().get(tenant).filter(|_| cause == SamplingCause::Policy).cloned();
-        let key = (tenant.clone(), cause);
-        let cached = self.sampling_cache.lock().get(&key).copied();
-        if let Some((applies, expiry)) = cached
-            && watcher.is_none()
-            && Instant::now() < expiry
-        {
-            return applies;
+        let watcher = self.watchers.lock().get(tenant).filter(|_| lookup == CauseLookup::Policy).cloned();
+        let key = (tenant.clone(), lookup);
+        let cached = self.sampling_cache.lock().get(&key).cloned();
+        let (known, expiry) = cached.unwrap_or_else(|| (Vec::new(), Instant::now()));
+        if is_cache_only || (watcher.is_none() && Instant::now() < expiry) {
+            return known;
         }
 
         let load = async {
-            match (cause, watcher) {
-                (SamplingCause::Metric { name, start_ms, end_ms }, _) => {
-                    self.has_metric(query, tenant, name, Period { start_ms, end_ms }).await
+            let drops_traces = match (lookup, watcher) {
+                (CauseLookup::Metrics { start_ms, end_ms }, _) => {
+                    return self.load_metric_warnings(query, tenant, Period { start_ms, end_ms }).await;
                 }
-                (_, Some(watcher)) => watcher.policies().await.map(|policies| policies.drops_traces()),
-                (_, None) => self.store(tenant).load().await.map(|policies| policies.drops_traces()),
-            }
+                (_, Some(watcher)) => watcher.policies().await?.drops_traces(),
+                (_, None) => self.store(tenant).load().await?.drops_traces(),
+            };
+            Ok(Vec::from_iter(drops_traces.then_some(SAMPLING_WARNING)))
         };
-        let (applies, ttl) = match timeout(SAMPLING_WARNING_TIMEOUT, load).await {
-            Ok(Ok(applies)) => (applies, SAMPLING_CACHE_TTL),
-            _ => (cached.is_some_and(|(applies, _)| applies), SAMPLING_RETRY_BACKOFF),
+        let (warnings, ttl) = match timeout(SAMPLING_WARNING_TIMEOUT, load).await {
+            Ok(Ok(warnings)) => (warnings, SAMPLING_CACHE_TTL),
+            _ => (known, SAMPLING_RETRY_BACKOFF),
         };
 
         let mut cache = self.sampling_cache.lock();
         if cache.len() >= 2 * MAX_WATCHERS {
             cache.clear();
         }
-        cache.insert(key, (applies, Instant::now() + ttl));
-        applies
+        cache.insert(key, (warnings.clone(), Instant::now() + ttl));
+        warnings
     }
 
-    async fn has_metric(
+    async fn load_metric_warnings(
         &self,
         query: &QueryContext,
         tenant: &Tenant,
-        name: &str,
         period: Period,
-    ) -> Result<bool, Error> {
+    ) -> Result<Warnings, Error> {
+        // Only Pinpoint's metric has this label.
+        let untraced = Matcher::new("type", MatchOp::NotRegex, "sampled_.*")
+            .map_err(|error| Error::Internal(error.to_string()))?;
+        let matchers =
+            CAUSE_METRICS.map(|(name, _)| vec![Matcher::equal(METRIC_NAME, name), untraced.clone()]);
+        let Period { start_ms, end_ms } = period;
+        let series = LabelQuery { matchers: matchers.into(), start_ms, end_ms, limit: 0 };
+
         let context = self.engine.context(tenant.clone().into(), now_ms()).with_permit_of(query);
-        let session =
-            CorrelationSession::new(&self.engine, context.with_partial_results(true).without_shard_wait());
-        session.has_metric(name, period).await
+        let context = context.with_partial_results(true).without_shard_wait().without_foreign_members();
+        let names =
+            list_label_values(&self.engine, &context, METRIC_NAME.to_owned(), series).await?.value.items;
+
+        let found = CAUSE_METRICS.into_iter().filter(|(name, _)| names.iter().any(|other| other == name));
+        Ok(found.map(|(_, warning)| warning).collect())
     }
 
     /// Lists the tenant's agents.

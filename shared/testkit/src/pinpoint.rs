@@ -108,7 +108,7 @@ pub fn stat_batch(end_ms: i64) -> RawMessage {
             .int(2, 5000)
             .nested(3, message().int(3, 4096).int(5, -1).nested(8, message().int(2, 1500)))
             .nested(4, message().fixed(1, 0.25f64.to_bits() as i64))
-            .nested(5, message().int(2, 10))
+            .nested(5, message().int(2, 10).int(4, 190))
             .nested(6, message().nested(1, message().nested(3, RawMessage(vec![4, 2, 0, 1]))))
     };
     message().nested(2, message().nested(1, snapshot(end_ms - 5000)).nested(1, snapshot(end_ms)))

@@ -71,9 +71,12 @@ pub fn decode_stats(encoded: &[u8], agent: &Agent, out: &mut OtlpBuilder) -> Res
     for snapshot in message.repeated(1).chain(message.nested(2)?.repeated(1)) {
         let snapshot = snapshot?;
         out.budget.charge(STATS.len() * METRIC_BYTES)?;
-        for stat @ (path, field, stat_type, ..) in STATS {
+        for stat @ (path, field, stat_type, _, label) in STATS {
             // Agents send -1 for a value that they cannot collect.
             let value = read_value(&snapshot, path, *field, *stat_type)?.filter(|value| *value >= 0.0);
+            // Counts of spans get a warning while a series of untraced transactions has samples.
+            let is_untraced = label.starts_with("unsampled_") || label.starts_with("skipped_");
+            let value = value.filter(|value| *value > 0.0 || !is_untraced);
             metrics.extend(value.map(|value| build_metric(stat, &snapshot, value)));
         }
     }
