@@ -273,6 +273,21 @@ async fn check_pause(fixture: &Fixture) -> Result<()> {
     Ok(())
 }
 
+/// Checks the warning about a target that has no environment, while its service runs in none, one or two.
+async fn check_ambiguous_key(fixture: &Fixture) -> Result<()> {
+    let table = "service,env,zone\nmail,live,a\n";
+    fixture.client.request("PUT", "/api/v1/tags/zones", table).await?.success()?;
+
+    for (environment, has_warning) in [("", false), ("live", false), ("test", true)] {
+        let labels = [("job", "mail"), ("env", environment)];
+        let up = RemoteSeries::new("up", &labels[..if environment.is_empty() { 1 } else { 2 }]);
+        fixture.client.remote_write(&[up.with_sample(fixture.start_s as i64 * 1000, 1.0)]).await?;
+        let response = fixture.get(PROMQL, &[("query", "sum by (tag_zone) (up)"), ("step", "60s")]).await?;
+        ensure!(response["warnings"].to_string().contains("is ambiguous") == has_warning, "{response}");
+    }
+    Ok(())
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn tags_equal_the_hand_written_join_on_one_process_and_a_cluster() -> Result<()> {
     let topology = ClusterTopology { metadata: 1, ..ClusterTopology::default() };
@@ -329,6 +344,7 @@ async fn stored_labels_and_other_tenants_are_unaffected() -> Result<()> {
 
     check_outage(&fixture).await?;
     check_pause(&fixture).await?;
+    check_ambiguous_key(&fixture).await?;
 
     let other = Fixture { client: tricord.client().with_tenant("other"), start_s: fixture.start_s };
     let series = RemoteSeries::new("requests_total", &[("job", "cart"), ("instance", "cart-1")]);

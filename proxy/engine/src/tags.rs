@@ -35,7 +35,7 @@ use crate::resources::QueryResources;
 use crate::scatter::MissingShard;
 use crate::tenants::TenantSet;
 use info_metric::InfoMetric;
-use mapping::{TagColumn, build_mapping, estimate_timeline_bytes, has_rows};
+use mapping::{TagColumn, build_mapping, estimate_timeline_bytes, find_ambiguous_key, has_rows};
 use mentions::TagMentions;
 use table::{TagTable, load_tables};
 
@@ -43,6 +43,8 @@ use table::{TagTable, load_tables};
 /// the query may not select it.
 pub const LOST_TAGS_WARNING: &str =
     "resumed after a pause of days, and has no tags until spans or target_info name its service again";
+/// The end of the warning about data that lacks tags because of an ambiguous key. The query may not select that data.
+pub const AMBIGUOUS_KEY_WARNING: &str = "is ambiguous in this time range, so that data lacks tags";
 /// The latest time in milliseconds that fits in a nanosecond timestamp.
 const MAX_TIME_MS: i64 = i64::MAX / 1_000_000;
 
@@ -112,6 +114,15 @@ impl QueryTags {
 
         let budget = engine.memory().clone();
         let join = move || -> Result<Self, Error> {
+            // Spans name their own resource.
+            if signal != Signal::Traces
+                && let Some((entry, field)) = find_ambiguous_key(&entries, signal, &columns, range)
+            {
+                let field = field.name();
+                local_context
+                    .warn(format!("the {field} of data such as {} {AMBIGUOUS_KEY_WARNING}", entry.labels));
+            }
+
             let workloads =
                 if signal == Signal::Metrics { workloads::list_workloads(&entries) } else { Vec::new() };
             entries.retain(|entry| entry.signal == signal);

@@ -1,12 +1,12 @@
 //! Joins tag tables with catalog entries, and reduces the result to the labels that determine the tags.
 
 use std::cmp::Reverse;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::Arc;
 
-use tricord_model::{Labels, METRIC_NAME, Signal, TagInterval, TagMapping, VERSION_LABEL};
+use tricord_model::{Labels, METRIC_NAME, Signal, TagInterval, TagMapping, VERSION_LABEL, is_compatible};
 
-use super::table::{TagRow, TagTable};
+use super::table::{KeyField, TagRow, TagTable};
 use super::tag_labels;
 use crate::catalog::{CatalogEntry, CatalogQuery, ResourceIdentity};
 
@@ -53,6 +53,46 @@ fn find_rows<'a>(
 /// Returns whether any table of `columns` has a row for `resource` in `range`.
 pub(super) fn has_rows(columns: &[TagColumn], resource: &ResourceIdentity, range: CatalogQuery) -> bool {
     find_rows(columns, resource, range).any(|rows| !rows.is_empty())
+}
+
+/// Returns an entry of `signal` that has no row and lacks a key field, although the catalog joins it with a resource
+/// that has both. The join then had several values for the field, or too many candidates.
+pub(super) fn find_ambiguous_key<'a>(
+    entries: &'a [CatalogEntry],
+    signal: Signal,
+    columns: &[TagColumn],
+    range: CatalogQuery,
+) -> Option<(&'a CatalogEntry, KeyField)> {
+    let tables = columns.chunk_by(|a, b| Arc::ptr_eq(&a.table, &b.table)).map(|columns| &columns[0].table);
+    let mut keys = tables.flat_map(|table| table.key_fields.iter().map(move |field| (table, *field)));
+    keys.find_map(|(table, field)| {
+        let mut tagged_scopes: HashMap<[&str; 2], BTreeSet<[&str; 3]>> = HashMap::new();
+        let mut untagged = Vec::new();
+        for entry in entries {
+            let resource = &entry.resource;
+            let join_key = match field {
+                KeyField::Environment | KeyField::Namespace => [resource.service.as_str(), ""],
+                KeyField::Service => [resource.pod.as_str(), ""],
+                _ => [resource.instance.as_str(), resource.service.as_str()],
+            };
+            let scope =
+                [&resource.environment, &resource.namespace, &resource.pod_namespace].map(String::as_str);
+            let has_field = !field.value(resource).is_empty();
+            let has_row = !table.find_rows(resource, range).is_empty();
+
+            if has_field && has_row && !join_key[0].is_empty() {
+                tagged_scopes.entry(join_key).or_default().insert(scope);
+            } else if !has_field && !has_row && entry.signal == signal {
+                untagged.push((entry, join_key, scope));
+            }
+        }
+
+        untagged.into_iter().find_map(|(entry, join_key, scope)| {
+            let mut others = tagged_scopes.get(&join_key)?.iter();
+            let is_joined = others.any(|other| other.iter().zip(scope).all(|(a, b)| is_compatible(a, b)));
+            is_joined.then_some((entry, field))
+        })
+    })
 }
 
 /// Estimates the memory size of the timelines of `entries`, without building them. It grows with the product
