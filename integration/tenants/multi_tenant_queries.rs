@@ -91,6 +91,11 @@ async fn every_api_reads_exactly_the_requested_tenants() -> Result<()> {
     let structural = both.get("/tempo/api/search", &[("q", "{} >> {}")]).await?.success()?;
     let headers = format!("{:?}", structural.headers);
     ensure!(headers.contains("traces that cross tenants"), "{headers}");
+    for path in ["/api/v1/query", "/jaeger/api/dependencies"] {
+        let graph = both.get(path, &[("query", "traces_service_graph_request_total")]).await?.success()?;
+        let text = format!("{:?} {}", graph.headers, graph.text());
+        ensure!(text.contains("no edges between tenants"), "{path}: {text}");
+    }
     for (path, parameters) in MARKED_REQUESTS {
         let text = both.get(path, parameters).await?.success().with_context(|| (*path).to_owned())?.text();
         ensure!(markers_in(&text) == ["of-a", "of-b"], "{path} {parameters:?}: {text}");

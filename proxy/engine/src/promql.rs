@@ -145,6 +145,8 @@ const MAX_EVALUATION_ROUNDS: usize = 4;
 const SUBQUERY_WARNING: &str = "PromQL warning: a subquery may be approximate over downsampled data";
 const SERVICE_GRAPH_WARNING: &str =
     "the service graph metrics have no edges between clusters; the service map estimates them";
+/// The warning for a query that reads the service graph of several tenants.
+pub const TENANT_EDGES_WARNING: &str = "the service graph has no edges between tenants";
 
 /// Cancels an evaluation in the blocking pool when the query's future is dropped.
 struct CancelOnDrop(Arc<AtomicBool>);
@@ -249,6 +251,9 @@ async fn evaluate_query(
     let clusters = request.context.members().filter(|member| member.kind != MemberKind::Loki);
     if clusters.count() > 1 && request.text.contains(SERVICE_GRAPH_PREFIX) {
         request.context.warn(SERVICE_GRAPH_WARNING);
+    }
+    if request.context.tenants().len() > 1 && request.text.contains(SERVICE_GRAPH_PREFIX) {
+        request.context.warn(TENANT_EDGES_WARNING);
     }
 
     engine.metrics().samples.inc_by(output.stats.samples);

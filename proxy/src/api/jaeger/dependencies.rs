@@ -8,6 +8,7 @@ use tricord_agent_control::CountSource;
 use tricord_correlation::services::count_service_calls;
 use tricord_correlation::{CorrelationSession, Period};
 use tricord_proxy_engine::Error;
+use tricord_proxy_engine::promql::TENANT_EDGES_WARNING;
 use tricord_proxy_engine::scatter::MissingShard;
 
 use super::envelope::{JaegerError, list_response};
@@ -69,6 +70,9 @@ pub(super) async fn load_dependencies(
         BTreeSet::from_iter(proxy.sampling_warning(context, CountSource::SpanMetrics, window).await);
 
     // Correlation never joins the data of several tenants.
+    if context.tenants.all().len() > 1 {
+        warnings.insert(TENANT_EDGES_WARNING.to_owned());
+    }
     for tenant in context.tenants.all() {
         let request = RequestContext { tenants: tenant.clone().into(), ..context.clone() };
         let session = CorrelationSession::new(proxy.engine(), proxy.query_context(&request));
