@@ -41,6 +41,13 @@ async fn stopped_member_is_named_by_every_api() -> Result<()> {
     let entry = EntryPoint::start(&[remote_member("eu", &[&eu]), remote_member("us", &[&us])], &[]).await?;
     let client = entry.client();
     wait_for_sum(&client, 3.0).await?;
+    eventually(TIMEOUT, || async {
+        let tail =
+            client.get("/api/v1/logs/tail", &[("query", r#"{app="web"}"#), ("duration", "1s")]).await?;
+        ensure!(tail.text().contains("over 15 seconds late"), "{}", tail.text());
+        Ok(())
+    })
+    .await?;
     us.kill().await?;
 
     for (path, parameter, has_warning_in_body) in [

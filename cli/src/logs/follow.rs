@@ -42,8 +42,10 @@ struct LogFollower {
     /// The timestamps of the lines that the server would send again after a resume, by cursor.
     received: HashMap<String, String>,
     has_connected: bool,
-    /// Whether a warning has been logged since the last checkpoint without one.
+    /// Whether a warning has been logged since the last checkpoint.
     has_warned: bool,
+    /// The warning of the last checkpoint. It can be permanent, and must not hide a later one.
+    checkpoint_warning: Option<String>,
 }
 
 impl LogFollower {
@@ -99,13 +101,15 @@ impl LogFollower {
         if let Some(DroppedRange { start, end }) = &status.dropped {
             tracing::warn!("lines may have been skipped; print them with --all --start {start} --end {end}");
         }
-        if let Some(warning) = &status.warning {
+        let is_new = status.warning != self.checkpoint_warning;
+        if let Some(warning) = status.warning.as_ref().filter(|_| is_new) {
             self.warn_once(warning);
         }
         if let Some(resume) = status.resume {
             self.resume = resume;
             self.received.retain(|_, timestamp| *timestamp >= status.resume_timestamp);
-            self.has_warned = status.warning.is_some();
+            self.has_warned = false;
+            self.checkpoint_warning = status.warning;
         }
     }
 

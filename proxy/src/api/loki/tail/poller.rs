@@ -11,6 +11,7 @@ use tricord_fragment::changes::ShardPositions;
 use tricord_fragment::log::{LogCursor, LogLines, LogLinesQuery};
 use tricord_logql::ast::{Expr, LogExpr};
 use tricord_logql::parse;
+use tricord_model::MemberKind;
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::logql::probe_log_changes;
 use tricord_proxy_engine::plan::logql::{self as plan, LogRange};
@@ -39,6 +40,7 @@ const PAGE_LINES: usize = 1000;
 const MAX_DELAY_SECONDS: u64 = 5;
 const LATE_LINES_WARNING: &str =
     "late lines may be missing: there are too many, a shard was unavailable, or the WAL no longer has them";
+const REMOTE_LINES_WARNING: &str = "lines from other clusters are missed if they arrive over 15 seconds late";
 
 /// The state of one live tail, independent of its transport.
 pub(super) struct TailPoller {
@@ -64,6 +66,7 @@ pub(super) struct TailPoller {
     /// When the tail last resumed, failed to poll or could not read a shard.
     interrupted_at: Option<Instant>,
     warning: Option<String>,
+    has_remote_logs: bool,
     /// The reservation for the lines of the last poll.
     memory: QueryResources,
     _permit: TenantPermit,
@@ -94,6 +97,10 @@ impl TailPoller {
         let range = params::parse_range(&context)?;
         let limit = params::parse_line_limit(&context.params, "limit")?;
 
+        let has_remote_logs = proxy.query_context(&context).members().any(|member| {
+            member.client.is_some() && matches!(member.kind, MemberKind::Tricord | MemberKind::Loki)
+        });
+
         // A tail of several tenants counts toward the limit of the first.
         let tenant = context.tenants.all().first().cloned().unwrap_or_default();
         let permit = proxy.acquire_tail_permit(&tenant)?;
@@ -113,6 +120,7 @@ impl TailPoller {
             has_gaps: false,
             interrupted_at: None,
             warning: None,
+            has_remote_logs,
             memory: QueryResources::default(),
             _permit: permit,
         })
@@ -133,9 +141,9 @@ impl TailPoller {
         self.checkpoint.as_ref()
     }
 
-    /// Returns the warning about the shards that the last successful poll could not read.
+    /// Returns the warning about the lines that the last successful poll may have missed.
     pub(super) fn warning(&self) -> Option<&str> {
-        self.warning.as_deref()
+        self.warning.as_deref().or(self.has_remote_logs.then_some(REMOTE_LINES_WARNING))
     }
 
     /// Returns whether a scan has pages left, in which case the caller should poll again without waiting.
