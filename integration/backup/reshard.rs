@@ -175,6 +175,7 @@ async fn restores_unflushed_data_and_uncounted_spans_into_fewer_replicated_shard
     let printed = restore(&target.metadata_addresses(), &location).await?;
     ensure!(printed.contains("changing the shard count from 5 to 2"), "{printed}");
     ensure!(printed.contains("the shard count is now 2"), "{printed}");
+    ensure!(printed.contains("the backup has uncounted spans"), "{printed}");
 
     let proxy = target.proxy()?;
     fixture.check(&proxy, &expected).await?;

@@ -149,6 +149,10 @@ impl Resharder for StoreResharder {
         Ok(notices)
     }
 
+    fn has_uncounted_spans(&self) -> bool {
+        self.uncounted_spans.undelivered_periods().next().is_some()
+    }
+
     fn begin(&self, sink: WriteSink<'_>) -> Result<(), Error> {
         match &self.expiry {
             Some(payload) => self.broadcast(payload, sink),

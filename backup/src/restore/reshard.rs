@@ -35,6 +35,8 @@ const RETRY_TIMEOUT: Duration = Duration::from_secs(600);
 
 const DIFFERENT_WRITES: &str = "the interrupted restore wrote other data; resume it with the same Tricord version and \
      the same intact backup, or start with empty data directories";
+const UNCOUNTED_SPANS_NOTICE: &str = "the backup has uncounted spans, so with another shard count, the service graph \
+     and span metrics can miss calls of its last 45 seconds";
 
 /// The state of one restore with another shard count.
 pub(super) struct ReshardJob<'a> {
@@ -76,6 +78,9 @@ impl<'a> ReshardJob<'a> {
         let notices = prepared.scan().await?;
         for notice in &notices {
             job.reporter.report_message(format!("with another shard count, {notice}"));
+        }
+        if prepared.resharder.lock().await.has_uncounted_spans() {
+            job.reporter.report_message(UNCOUNTED_SPANS_NOTICE.to_owned());
         }
         ensure!(
             notices.is_empty() || options.allow_approximate,

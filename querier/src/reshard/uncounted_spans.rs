@@ -89,7 +89,7 @@ impl UncountedSpans {
         hash: Option<u64>,
         spans_by_tenant: BTreeMap<Tenant, Vec<SpanRecord>>,
     ) -> Result<(), Error> {
-        for (tenant, spans) in spans_by_tenant {
+        for (tenant, spans) in spans_by_tenant.into_iter().filter(|(_, spans)| !spans.is_empty()) {
             let encoded = encode_spans(&store.without_deleted_spans(shard, &tenant, spans)?);
             let offset = self.periods.last().map_or(0, |last| last.offset + last.len as u64);
             self.file

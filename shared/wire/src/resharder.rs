@@ -23,6 +23,9 @@ pub trait Resharder: Send {
         chunks: BackupChunks<'_>,
     ) -> Result<Vec<&'static str>, Error>;
 
+    /// Returns whether the scanned shards have spans that span metrics do not include yet.
+    fn has_uncounted_spans(&self) -> bool;
+
     /// Produces the writes that must precede all records.
     fn begin(&self, sink: WriteSink<'_>) -> Result<(), Error>;
 
