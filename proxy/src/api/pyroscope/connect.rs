@@ -73,7 +73,7 @@ fn invalid_message(reason: impl std::fmt::Display) -> Error {
 
 /// A Connect request whose message has not been decoded yet.
 pub(super) struct ConnectCall {
-    /// Does not allow partial results, because a response cannot carry a warning.
+    /// Does not allow partial results, because the body cannot carry a warning.
     pub(super) context: QueryContext,
     pub(super) encoding: MessageEncoding,
     body: Bytes,
