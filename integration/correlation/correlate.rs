@@ -171,6 +171,12 @@ async fn reports_peers_alerts_changes_and_errors_first() -> Result<()> {
         client.api("/api/v1/changes", &change).await?;
     }
 
+    client.import("traces_spanmetrics_root_sampled_total 1\n").await?;
+    let body =
+        client.get_json(PATH, &[("alert", r#"{job="shop/frontend"}"#), ("time", time.as_str())]).await?;
+    let warnings = body["warnings"].to_string();
+    ensure!(warnings.contains("a Jaeger sampler") && warnings.contains("from only 30 of"), "{warnings}");
+
     let report = correlate(&client, &[("alert", CHECKOUT_ALERT.to_owned()), ("time", time.clone())]).await?;
     let targets = |relation: &str| -> Vec<String> {
         find_neighbors(&report, relation, "traces").iter().map(|neighbor| text(&neighbor["target"])).collect()

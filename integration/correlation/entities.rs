@@ -2,7 +2,9 @@
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
-use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess, TestClient, items};
+use tricord_testkit::{
+    ClusterTopology, LocalCluster, SingleProcess, SpanKind, TestClient, TestSpan, items, otlp_attributes,
+};
 
 use super::library_app::{LibraryApp, LibraryFault};
 use crate::BINARY;
@@ -62,6 +64,20 @@ async fn entities_have_relations_and_exact_figures_on_one_process_and_on_a_clust
     ensure!(of_other_tenant["entities"] == json!([]), "{of_other_tenant}");
     let response = single.client().get(PATH, &[("kind", "pod")]).await?;
     ensure!(response.status == 400 && response.text().contains("workload"), "{}", response.text());
+
+    let start_ns = (app.start_s + 10) * 1_000_000_000;
+    let throw = |id: i64| {
+        let exception = otlp_attributes(&[("exception.type", format!("Error{id}").as_str())]);
+        TestSpan::new(id, id, "GET", start_ns, start_ns + 1_000)
+            .with_kind(SpanKind::Server)
+            .with_error(true)
+            .with_field("events", json!([{ "name": "exception", "attributes": exception }]))
+    };
+    let faulty = single.client().with_tenant("faulty");
+    faulty.export_spans(&[("service.name", "web")], &Vec::from_iter((1..=51).map(throw))).await?;
+    let time = (app.start_s + 60).to_string();
+    let body = faulty.get_json(PATH, &[("time", time.as_str())]).await?;
+    ensure!(body["warnings"].to_string().contains("50 most frequent exceptions"), "{body}");
 
     let cluster =
         LocalCluster::start(BINARY, &ClusterTopology { metadata: 1, ..ClusterTopology::default() }).await?;

@@ -100,6 +100,13 @@ async fn lost_successes_are_followed_to_their_cause() -> Result<()> {
                 vec![format!(r#"http_requests_total{{job="edge"}} {}"#, 4 * elapsed_s)]
             })
             .await?;
+
+            // The spans are a sample only before the fault.
+            for (time_s, is_scaled) in [(app.start_s, true), (app.start_s + WINDOW_S, false)] {
+                let time = time_s.to_string();
+                let body = client.get_json("/api/v1/causes", &[("time", time.as_str())]).await?;
+                ensure!(body["warnings"].to_string().contains("are scaled") == is_scaled, "{body}");
+            }
         }
 
         if fault == ProxyFault::Crawler {

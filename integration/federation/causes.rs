@@ -59,6 +59,11 @@ async fn failures_that_cross_clusters_have_one_cause() -> Result<()> {
         let query = [("query", "traces_service_graph_request_total"), ("clusters", clusters)];
         let graph = client.get_json("/api/v1/query", &query).await?;
         ensure!(graph.to_string().contains("no edges between clusters") == has_warning, "{graph}");
+
+        for path in ["/api/v1/service_map", "/api/v1/entities"] {
+            let body = client.get_json(path, &[time[0], ("clusters", clusters)]).await?;
+            ensure!(body.to_string().contains("one trace per kind of call") == has_warning, "{body}");
+        }
     }
 
     let updated = client.post_form("/api/v1/incidents", &time).await?.success()?.json()?;

@@ -270,6 +270,10 @@ pub async fn analyze_entities(
     let read_metrics =
         async { if needs_symptom { Ok(Vec::new()) } else { reader.read_health_metrics().await } };
     let (mut operations, mut metrics) = try_join(reader.read_operations(options), read_metrics).await?;
+    // A routine analysis runs in every inspection, where a warning means that the inspection is incomplete.
+    if operations.is_scaled && depth == AnalysisDepth::Thorough {
+        session.warn("the spans are a sample, so their counts are scaled to request counters".to_owned());
+    }
     assign_exporters(&mut metrics, &operations.operations);
     operations
         .operations

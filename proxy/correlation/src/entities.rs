@@ -47,7 +47,7 @@ pub async fn list_entities(
     let (set, mut metrics) =
         try_join(reader.read_operations(OperationOptions::default()), reader.read_health_metrics()).await?;
     assign_exporters(&mut metrics, &set.operations);
-    set.warn_if_sampled(session);
+    set.warn_if_estimated(session);
 
     let mut exceptions = Vec::new();
     if request.kind.is_none_or(|kind| kind == EntityKind::Exception) {

@@ -86,15 +86,22 @@ pub struct OperationSet {
     pub(crate) is_sampled: bool,
     /// Whether sampling rules may have dropped some of the traces.
     pub(crate) has_sampled_storage: bool,
+    /// Whether some calls got the callee of an example in another cluster.
+    has_assumed_callees: bool,
+    /// Whether the counts of some spans were scaled to request counters.
+    pub(crate) is_scaled: bool,
 }
 
 impl OperationSet {
-    pub(crate) fn warn_if_sampled(&self, session: &CorrelationSession<'_>) {
+    pub(crate) fn warn_if_estimated(&self, session: &CorrelationSession<'_>) {
         if self.is_sampled {
             session.warn(
                 "request counts are estimated from a sample of the traces; a shorter window is exact"
                     .to_owned(),
             );
+        }
+        if self.has_assumed_callees {
+            session.warn("calls between clusters are estimated from one trace per kind of call".to_owned());
         }
     }
 }

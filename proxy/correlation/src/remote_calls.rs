@@ -75,9 +75,13 @@ impl RemoteCallees {
         Ok(Self(callees))
     }
 
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
     /// Returns the callee of the calls with `key`, if it is in another cluster.
     pub(crate) fn get(&self, key: &OperationKey) -> Option<&RemoteCallee> {
-        if self.0.is_empty() { None } else { self.0.get(&call_kind(key)?) }
+        if self.is_empty() { None } else { self.0.get(&call_kind(key)?) }
     }
 }
 

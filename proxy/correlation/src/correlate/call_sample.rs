@@ -28,9 +28,16 @@ pub(super) async fn sample_calls(
         return Ok(Vec::new());
     }
     let query = format!("{{ {} }}", format_span_condition(selectors));
-    let result = session.search_traces(&query, period, limit).await;
+    let result = session.search_traces(&query, period, limit + 1).await;
     let mut traces = session.skip_over_limit("callers and callees", result)?.unwrap_or_default();
+
+    let found = traces.len();
+    traces.truncate(limit as usize);
     traces.retain(|trace| trace.spans <= MAX_SAMPLE_TRACE_SPANS);
+    if traces.len() < found {
+        session.warn(format!("callers and callees come from only {} of the service's traces", traces.len()));
+    }
+
     let ids: Vec<TraceId> = traces.iter().map(|trace| TraceId(trace.trace_id)).collect();
     let calls = session.load_traces(ids, |_, spans| Ok(list_calls(spans))).await?;
     Ok(calls.concat())

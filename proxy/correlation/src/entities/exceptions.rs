@@ -138,6 +138,9 @@ pub(super) async fn find(
         count_in_logs(reader, |service| request.accepts_service(service) && !traced.contains(service)).await;
     counted.extend(session.skip_over_limit("logged exceptions", logged)?.unwrap_or_default());
     counted.sort_by(|a, b| b.0.count.total_cmp(&a.0.count));
+    if counted.len() > MAX_EXAMPLES {
+        session.warn(format!("only the {MAX_EXAMPLES} most frequent exceptions have a frame and a message"));
+    }
 
     let complete = async |(rank, (mut group, source)): (usize, CountedException)| {
         let example = match source {

@@ -448,7 +448,7 @@ pub(super) async fn add(
     traced: &BTreeSet<ServiceId>,
     is_for_causes: bool,
 ) -> Result<(), Error> {
-    let OperationSet { operations, counted_requests, .. } = set;
+    let OperationSet { operations, counted_requests, is_scaled, .. } = set;
     let traced_names: BTreeSet<&str> = traced.iter().map(|service| service.name.as_str()).collect();
     let is_in_scope = |service: &ServiceId| reader.scope.is_none_or(|scope| scope.contains(service));
     let is_wanted = |service: &ServiceId| {
@@ -475,7 +475,7 @@ pub(super) async fn add(
 
     if is_for_causes {
         let counted = readings.iter().rev().flat_map(|reading| reading.traced_requests.clone()).collect();
-        sampling::scale_spans(operations, &counted, &reader.timeline.last_steps());
+        *is_scaled = sampling::scale_spans(operations, &counted, &reader.timeline.last_steps());
 
         let uncertain = sampling::find_uncertain(operations, reader.timeline);
         let is_uncertain = |service: &ServiceId| uncertain.contains(service);

@@ -33,12 +33,12 @@ fn number_applications(operations: &[Operation]) -> BTreeMap<&ServiceId, usize> 
 }
 
 /// Scales operations from spans, given the requests that services have `counted` in some steps. A trace is sampled as
-/// a whole, so connected services share their factor.
+/// a whole, so connected services share their factor. Returns whether any operation was scaled.
 pub(super) fn scale_spans(
     operations: &mut [Operation],
     counted: &BTreeMap<ServiceId, f64>,
     steps: &Range<usize>,
-) {
+) -> bool {
     let mut traced: BTreeMap<&ServiceId, f64> = BTreeMap::new();
     for operation in operations
         .iter()
@@ -47,7 +47,7 @@ pub(super) fn scale_spans(
         *traced.entry(operation.service()).or_default() += operation.count(|step| steps.contains(&step));
     }
     if traced.iter().all(|(service, spans)| counted[*service] < MIN_FACTOR * spans) {
-        return;
+        return false;
     }
 
     let applications = number_applications(operations);
@@ -62,6 +62,7 @@ pub(super) fn scale_spans(
         sums.get(&applications[one.service()]).map_or(1.0, |[requests, spans]| requests / spans)
     };
     let factors: Vec<f64> = operations.iter().map(factor_of).collect();
+    let is_scaled = factors.iter().any(|factor| *factor >= MIN_FACTOR);
     for (operation, factor) in operations.iter_mut().zip(factors).filter(|(_, factor)| *factor >= MIN_FACTOR)
     {
         for cell in &mut operation.cells {
@@ -70,6 +71,7 @@ pub(super) fn scale_spans(
             cell.self_seconds *= factor;
         }
     }
+    is_scaled
 }
 
 /// Returns the services whose spans may misrepresent the requests of the last segment: they are a sample with many

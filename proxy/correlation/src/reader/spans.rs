@@ -59,6 +59,7 @@ pub(super) async fn read(
         }
         Some(_) => RemoteCallees::default(),
     };
+    set.has_assumed_callees = !remote.is_empty();
 
     let segments = segments.clone();
     let is_heavy =

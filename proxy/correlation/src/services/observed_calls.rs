@@ -216,7 +216,7 @@ pub(crate) async fn add_observed_calls(
         set.operations.iter_mut().for_each(|one| one.cells.retain(|cell| cell.step > 0));
         set.operations.retain(|one| !one.cells.is_empty());
     }
-    set.warn_if_sampled(session);
+    set.warn_if_estimated(session);
 
     let is_from_graph =
         |one: &Operation| one.definition().is_some_and(|index| definitions.requests[index].is_from_spans);

@@ -1,16 +1,18 @@
 //! `GET /api/v1/correlate`: finds the data that is related to a starting point.
 
+use tricord_agent_control::CountSource;
 use tricord_api::time::DurationParam;
-use tricord_api::types::correlate::{CorrelateParams, CorrelateReport};
+use tricord_api::types::correlate::{CorrelateParams, CorrelateReport, Relation};
+use tricord_correlation::Period;
 use tricord_correlation::correlate::{self, CorrelateRequest, StartingPoint, TraceReference, parse_hex_id};
 use tricord_model::time_units::MINUTE_MS;
 use tricord_model::{Labels, MatchOp, Signal};
 use tricord_promql::parser::parse_selector;
 use tricord_proxy_engine::Error;
 
-use super::request::{run_in_session, source_link_overrides};
+use super::request::{reply, source_link_overrides, start_session};
 use crate::api::traces::parse_trace_reference;
-use crate::api::typed_handler::{ApiCall, ApiResult};
+use crate::api::typed_handler::{ApiCall, ApiResult, TypedReply};
 
 const DEFAULT_WINDOW_MINUTES: i64 = 2;
 const MAX_WINDOW_MINUTES: i64 = 12 * 60;
@@ -22,7 +24,25 @@ const MAX_LABELS: usize = 1_000;
 
 pub(super) async fn correlate(call: ApiCall, params: CorrelateParams) -> ApiResult<CorrelateReport> {
     let request = parse_request(&params, &call);
-    run_in_session(&call, request, |session, request| Box::pin(correlate::correlate(session, request))).await
+    let query = async {
+        let request = request?;
+        let session = start_session(&call.proxy, &call.context)?;
+        let report = correlate::correlate(&session, &request).await?;
+
+        let warning = match find_counted_period(&report) {
+            Some(period) => call.proxy.sampling_warning(&call.context, CountSource::Spans, period).await,
+            None => None,
+        };
+        reply(&report, session, &call.context).map(|reply| reply.with_warning(warning))
+    };
+    call.proxy.observe("correlation", query).await.map(TypedReply::from_rendered)
+}
+
+/// Returns the earliest period whose spans were counted. The count of a single trace is not extrapolated.
+fn find_counted_period(report: &CorrelateReport) -> Option<Period> {
+    let spans = report.neighbors.iter().filter(|neighbor| neighbor.signal == Signal::Traces);
+    let counted = spans.filter(|neighbor| neighbor.relation != Relation::Trace);
+    counted.map(|neighbor| neighbor.period).min_by_key(|period| period.start_ms)
 }
 
 fn parse_request(params: &CorrelateParams, call: &ApiCall) -> Result<CorrelateRequest, Error> {
