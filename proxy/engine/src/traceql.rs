@@ -9,4 +9,3 @@ pub use executor::{
 };
 pub use incremental_search::IncrementalSearch;
 pub use stored_message::decode;
-pub use tricord_traceql::spans::SERVICE_NAME;

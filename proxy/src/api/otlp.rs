@@ -13,8 +13,8 @@ use serde::Serialize;
 use serde_json::Value;
 use tricord_model::protobuf::messages;
 use tricord_proxy_engine::Error;
-use tricord_proxy_engine::traceql::SERVICE_NAME;
 use tricord_proxy_engine::traceql::decode;
+use tricord_traceql::spans::SERVICE_NAME;
 
 use super::traces::MISSING_SERVICE_NAME;
 use crate::response_body::BodyWriter;

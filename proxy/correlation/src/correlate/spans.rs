@@ -6,7 +6,7 @@ use futures::future::try_join;
 use tricord_model::{Signal, SpanRecord, TraceId};
 use tricord_proxy_engine::Error;
 use tricord_proxy_engine::catalog::format_span_condition;
-use tricord_proxy_engine::traceql::SERVICE_NAME;
+use tricord_traceql::spans::SERVICE_NAME;
 use tricord_traceql::value::Value;
 
 use super::example::Example;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use tricord_fragment::LabelQuery;
 use tricord_fragment::operation_stats::{JOIN_MARGIN_NS, OperationStatsQuery};
-use tricord_model::{METRIC_NAME, Matcher, Signal};
+use tricord_model::{METRIC_NAME, Signal};
 use tricord_proxy_engine::operation_stats::{SampledOperations, read_operations};
 use tricord_proxy_engine::summary_reuse::SummaryKey;
 use tricord_proxy_engine::{Error, lookup};
@@ -84,22 +84,8 @@ impl CorrelationSession<'_> {
 
     /// Returns the names of the metrics that have series in `period`.
     pub(crate) async fn list_metric_names(&self, period: Period) -> Result<Vec<String>, Error> {
-        self.list_matching_names(Vec::new(), period).await
-    }
-
-    /// Returns whether the metric `name` has series in `period`.
-    pub async fn has_metric(&self, name: &str, period: Period) -> Result<bool, Error> {
-        let matchers = vec![vec![Matcher::equal(METRIC_NAME, name)]];
-        Ok(!self.list_matching_names(matchers, period).await?.is_empty())
-    }
-
-    async fn list_matching_names(
-        &self,
-        matchers: Vec<Vec<Matcher>>,
-        period: Period,
-    ) -> Result<Vec<String>, Error> {
         let Period { start_ms, end_ms } = period;
-        let query = LabelQuery { matchers, start_ms, end_ms, limit: 0 };
+        let query = LabelQuery { matchers: Vec::new(), start_ms, end_ms, limit: 0 };
         let result =
             lookup::list_label_values(self.engine, &self.next_context(), METRIC_NAME.to_owned(), query)
                 .await?;

@@ -14,8 +14,8 @@ use opentelemetry_proto::tonic::trace::v1::span::{Event, Link};
 use serde_json::{Value, json};
 use tricord_model::{SpanRecord, TraceId};
 use tricord_proxy_engine::Error;
-use tricord_proxy_engine::traceql::SERVICE_NAME;
 use tricord_proxy_engine::traceql::decode;
+use tricord_traceql::spans::SERVICE_NAME;
 
 use super::json_model::{HexId, JsonLog, JsonProcess, JsonReference, JsonSpan, JsonTag, TagValue};
 use super::service_name::to_jaeger_service;
