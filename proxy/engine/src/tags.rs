@@ -27,7 +27,7 @@ use tricord_model::{
     DeletionSpec, Matcher, Signal, TAG_PREFIX, TagMapping, Tenant, selected_tag_info_metric, tag_info_metric,
 };
 
-use crate::catalog::{CatalogQuery, fetch_last_known_resources};
+use crate::catalog::{CatalogEntry, CatalogQuery, fetch_last_known_resources};
 use crate::context::QueryContext;
 use crate::engine::Engine;
 use crate::error::Error;
@@ -113,10 +113,15 @@ impl QueryTags {
         let mut resources = catalog.resources;
 
         let budget = engine.memory().clone();
+        // Span metrics usually lack the environment, which must not make every other query warn.
+        let has_span_metrics = mentions.has_span_metrics;
+        let is_selected = move |entry: &CatalogEntry| {
+            entry.signal == signal && (has_span_metrics || !entry.is_span_metrics())
+        };
         let join = move || -> Result<Self, Error> {
             // Spans name their own resource.
             if signal != Signal::Traces
-                && let Some((entry, field)) = find_ambiguous_key(&entries, signal, &columns, range)
+                && let Some((entry, field)) = find_ambiguous_key(&entries, is_selected, &columns, range)
             {
                 let field = field.name();
                 local_context

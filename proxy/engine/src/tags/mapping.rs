@@ -55,11 +55,11 @@ pub(super) fn has_rows(columns: &[TagColumn], resource: &ResourceIdentity, range
     find_rows(columns, resource, range).any(|rows| !rows.is_empty())
 }
 
-/// Returns an entry of `signal` that has no row and lacks a key field, although the catalog joins it with a resource
+/// Returns a selected entry that has no row and lacks a key field, although the catalog joins it with a resource
 /// that has both. The join then had several values for the field, or too many candidates.
 pub(super) fn find_ambiguous_key<'a>(
     entries: &'a [CatalogEntry],
-    signal: Signal,
+    is_selected: impl Fn(&CatalogEntry) -> bool,
     columns: &[TagColumn],
     range: CatalogQuery,
 ) -> Option<(&'a CatalogEntry, KeyField)> {
@@ -82,7 +82,7 @@ pub(super) fn find_ambiguous_key<'a>(
 
             if has_field && has_row && !join_key[0].is_empty() {
                 tagged_scopes.entry(join_key).or_default().insert(scope);
-            } else if !has_field && !has_row && entry.signal == signal {
+            } else if !has_field && !has_row && is_selected(entry) {
                 untagged.push((entry, join_key, scope));
             }
         }

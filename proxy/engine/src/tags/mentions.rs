@@ -4,12 +4,18 @@ use std::collections::BTreeSet;
 
 use tricord_fragment::log::{LogStreamsQuery, StreamDetail};
 use tricord_logql::ast::{self as logql, LabelFilter, MetricExpr};
-use tricord_model::{Matcher, TAG_PREFIX, selected_tag_info_metric};
+use tricord_model::{
+    METRIC_NAME, MatchOp, Matcher, SPAN_METRICS_PREFIX, TAG_PREFIX, selected_tag_info_metric,
+};
 use tricord_promql::ast::{Expr, ExprKind};
 
 /// The names in a query that may be tags or info metrics.
 #[derive(Debug, Default)]
-pub(crate) struct TagMentions(BTreeSet<String>);
+pub(crate) struct TagMentions {
+    names: BTreeSet<String>,
+    /// Whether a selector may match span metrics.
+    pub(super) has_span_metrics: bool,
+}
 
 impl TagMentions {
     pub(crate) fn from_selectors(selectors: &[Vec<Matcher>]) -> Self {
@@ -48,17 +54,17 @@ impl TagMentions {
     }
 
     pub(crate) fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.names.is_empty()
     }
 
     pub(super) fn contains(&self, name: &str) -> bool {
-        self.0.contains(name)
+        self.names.contains(name)
     }
 
     /// Adds `name` if it has the tag prefix.
     pub(crate) fn add(&mut self, name: &str) {
         if name.starts_with(TAG_PREFIX) {
-            self.0.insert(name.to_owned());
+            self.names.insert(name.to_owned());
         }
     }
 
@@ -120,7 +126,11 @@ impl TagMentions {
 
     fn add_selector(&mut self, matchers: &[Matcher]) {
         matchers.iter().for_each(|matcher| self.add(&matcher.name));
-        self.0.extend(selected_tag_info_metric(matchers).map(str::to_owned));
+        self.names.extend(selected_tag_info_metric(matchers).map(str::to_owned));
+
+        let name =
+            matchers.iter().find(|matcher| matcher.name == METRIC_NAME && matcher.op == MatchOp::Equal);
+        self.has_span_metrics |= name.is_none_or(|name| name.value.starts_with(SPAN_METRICS_PREFIX));
     }
 
     fn add_all(&mut self, names: &[String]) {
