@@ -43,8 +43,8 @@ use table::{TagTable, load_tables};
 /// the query may not select it.
 pub const LOST_TAGS_WARNING: &str =
     "resumed after a pause of days, and has no tags until spans or target_info name its service again";
-/// The end of the warning about data that lacks tags because of an ambiguous key. The query may not select that data.
-pub const AMBIGUOUS_KEY_WARNING: &str = "is ambiguous in this time range, so that data lacks tags";
+/// The end of the warning about data that has no tags because of an ambiguous key. The query may not select that data.
+pub const AMBIGUOUS_KEY_WARNING: &str = "is ambiguous in this time range, so that data has no tags";
 /// The latest time in milliseconds that fits in a nanosecond timestamp.
 const MAX_TIME_MS: i64 = i64::MAX / 1_000_000;
 
@@ -113,7 +113,7 @@ impl QueryTags {
         let mut resources = catalog.resources;
 
         let budget = engine.memory().clone();
-        // Span metrics usually lack the environment, which must not make every other query warn.
+        // Span metrics usually have no environment, which must not make every other query warn.
         let has_span_metrics = mentions.has_span_metrics;
         let is_selected = move |entry: &CatalogEntry| {
             entry.signal == signal && (has_span_metrics || !entry.is_span_metrics())

@@ -404,7 +404,7 @@ impl ServiceGraph {
         });
     }
 
-    /// Returns the client and the peer of each call that still lacks its callee, and expires when this period ends.
+    /// Returns the client and the peer of each call that still has no callee, and expires when this period ends.
     pub(super) fn expiring_calls(&self) -> impl Iterator<Item = (&GraphNode, &PeerName)> {
         let unpaired = self.previous.callers.values().filter(|caller| !caller.is_paired);
         unpaired.filter_map(|caller| Some((&*caller.endpoint.service, caller.peer.as_ref()?)))

@@ -5,7 +5,7 @@
 //!
 //! The last hour or so is read together with the query's range. The time before it is divided into a few
 //! aligned periods, whose donors are cached as summaries. Periods before the last 30 days are read one at a time, and
-//! only while they have current data that still lacks a donor. Their bounds are fixed, so data that never had a service
+//! only while they have current data that still has no donor. Their bounds are fixed, so data that never had a service
 //! costs one cache lookup per period.
 
 use std::collections::BTreeSet;
