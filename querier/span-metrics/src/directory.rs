@@ -13,16 +13,16 @@ use tricord_model::Tenant;
 use tricord_model::codec::{Reader, Writer};
 
 use super::edge_key::GraphNode;
-use super::edges::PeerName;
 use super::labels::{KeyBuffer, LabelKey, key_values};
-use super::peers::PeerAddress;
+use super::peers::{PeerAddress, PeerName};
 
 /// Maximum number of addresses, and of services, per tenant.
 const MAX_ENTRIES: usize = 4_000;
 /// Number of intervals after which an unused entry is removed.
 const MAX_IDLE_INTERVALS: u32 = 240;
-/// Size at which a period end records no further services of a tenant.
-const MAX_ENCODED_BYTES: usize = 64 << 10;
+/// Sizes at which a period end records no further services of a tenant, and of any tenant.
+const MAX_TENANT_BYTES: usize = 64 << 10;
+const MAX_ENCODED_BYTES: usize = 1 << 20;
 
 /// The known services of each tenant.
 #[derive(Debug, Default)]
@@ -41,7 +41,7 @@ impl ServiceDirectory {
         encoded: &mut Vec<u8>,
     ) {
         let known = self.tenant(tenant);
-        let max_len = encoded.len() + MAX_ENCODED_BYTES;
+        let max_len = MAX_ENCODED_BYTES.min(encoded.len() + MAX_TENANT_BYTES);
         let mut seen = HashSet::default();
 
         for (client, peer) in calls {
@@ -97,7 +97,12 @@ impl ServiceDirectory {
     pub fn merge(&mut self, other: Self) {
         for (tenant, other) in other.0 {
             let known = self.0.entry(tenant).or_default();
-            other.addresses.values().for_each(|(address, _)| known.share_address(address));
+            for (key, (address, _)) in &other.addresses {
+                // A shard that still recounts may hold `address`, and must not learn what this directory knows.
+                let copy = Arc::new(PeerAddress::new(key));
+                copy.merge(address);
+                known.share_address(&copy);
+            }
 
             let free_entries = MAX_ENTRIES.saturating_sub(known.services.len());
             known.services.extend(other.services.into_iter().take(free_entries));

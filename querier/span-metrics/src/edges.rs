@@ -8,7 +8,7 @@ use super::directory::KnownServices;
 use super::durations::{BucketBounds, DurationHistogram, ExemplarSpan};
 use super::edge_key::{GraphNode, build_key, parse_key, unscoped_key};
 use super::labels::{KeyBuffer, LabelKey};
-use super::peers::PeerAddress;
+use super::peers::PeerName;
 
 /// The client name for calls from outside the system.
 const USER: &str = "user";
@@ -50,13 +50,6 @@ pub(super) struct EdgeEndpoint {
     pub(super) span: ExemplarSpan,
     pub(super) failed: bool,
     pub(super) is_message: bool,
-}
-
-/// The peer that a client span names.
-#[derive(Debug)]
-pub(super) enum PeerName {
-    Service(Box<str>),
-    Address(Arc<PeerAddress>),
 }
 
 /// The service graph's counts for one period. The keys are those of [`build_key`].

@@ -21,8 +21,8 @@ use tricord_model::{SpanLinkReceipt, SpanView, TraceId};
 use super::directory::KnownServices;
 use super::durations::{BucketBounds, ExemplarSpan};
 use super::edge_key::GraphNode;
-use super::edges::{EdgeCounts, EdgeEndpoint, PeerName};
-use super::peers::{AddressTable, database_server, peer_service};
+use super::edges::{EdgeCounts, EdgeEndpoint};
+use super::peers::{AddressTable, PeerName, database_server, peer_service};
 use super::span::{SpanFields, kind};
 
 /// Maximum number of waiting callers, and of waiting callees, per shard, tenant and period. Additional spans

@@ -49,6 +49,13 @@ pub(super) fn database_server<'a>(span: &SpanFields<'a>) -> Option<Cow<'a, str>>
     name.or(system)
 }
 
+/// The peer that a client span names.
+#[derive(Debug)]
+pub(super) enum PeerName {
+    Service(Box<str>),
+    Address(Arc<PeerAddress>),
+}
+
 /// A host and port that client spans call.
 #[derive(Debug)]
 pub(super) struct PeerAddress {
