@@ -20,7 +20,7 @@ mod selectors;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use history::fetch_last_known_resources;
+pub(crate) use history::{OLD_CATALOG_WARNING, fetch_last_known_resources};
 pub use identity::{CatalogEntry, ENVIRONMENT_LABELS, ResourceIdentity, resolve_attributes, resolve_labels};
 pub use search::{add_label_aliases, find_resources};
 pub use selectors::{build_selectors, format_selector, format_span_condition};

@@ -27,7 +27,7 @@ use tricord_model::{
     DeletionSpec, Matcher, Signal, TAG_PREFIX, TagMapping, Tenant, selected_tag_info_metric, tag_info_metric,
 };
 
-use crate::catalog::{CatalogEntry, CatalogQuery, fetch_last_known_resources};
+use crate::catalog::{CatalogEntry, CatalogQuery, OLD_CATALOG_WARNING, fetch_last_known_resources};
 use crate::context::QueryContext;
 use crate::engine::Engine;
 use crate::error::Error;
@@ -41,10 +41,12 @@ use table::{TagTable, load_tables};
 
 /// The end of the warning about data without tags that had a service before a pause. The data may have a new owner, and
 /// the query may not select it.
-pub const LOST_TAGS_WARNING: &str =
+const LOST_TAGS_WARNING: &str =
     "resumed after a pause of days, and has no tags until spans or target_info name its service again";
 /// The end of the warning about data that has no tags because of an ambiguous key. The query may not select that data.
-pub const AMBIGUOUS_KEY_WARNING: &str = "is ambiguous in this time range, so that data has no tags";
+const AMBIGUOUS_KEY_WARNING: &str = "is ambiguous in this time range, so that data has no tags";
+/// The ends of the warnings about missing tags that also occur if a result is correct.
+pub const TAG_NOTICES: [&str; 3] = [LOST_TAGS_WARNING, AMBIGUOUS_KEY_WARNING, OLD_CATALOG_WARNING];
 /// The latest time in milliseconds that fits in a nanosecond timestamp.
 const MAX_TIME_MS: i64 = i64::MAX / 1_000_000;
 

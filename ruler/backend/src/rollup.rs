@@ -20,7 +20,7 @@ use tricord_proxy_engine::catalog::CatalogQuery;
 use tricord_proxy_engine::promql::{QueryRequest, execute};
 use tricord_proxy_engine::scheduled_jobs::{JOURNAL_RETENTION_MS, JobStore, MAX_PAYLOAD_BYTES, PeriodResult};
 use tricord_proxy_engine::series_reader::{SeriesReader, resolve_series_tags};
-use tricord_proxy_engine::tags::{AMBIGUOUS_KEY_WARNING, LOST_TAGS_WARNING};
+use tricord_proxy_engine::tags::TAG_NOTICES;
 use tricord_ruler::PeriodOutput;
 use tricord_rules::{
     GapSearch, LOST_TAGS_NOTICE, Rollup, RollupAggregator, RollupQuery, RollupResult, ScheduledRule,
@@ -112,7 +112,7 @@ impl RollupJob<'_> {
         // A gauge histogram runs no query that would report incomplete tags.
         result.warnings.extend(context.warnings());
         for warning in &mut result.warnings {
-            if warning.ends_with(LOST_TAGS_WARNING) || warning.ends_with(AMBIGUOUS_KEY_WARNING) {
+            if TAG_NOTICES.iter().any(|notice| warning.ends_with(notice)) {
                 *warning = LOST_TAGS_NOTICE.to_owned();
             }
         }

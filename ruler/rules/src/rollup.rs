@@ -49,7 +49,7 @@ pub const OLD_SAMPLES_NOTICE: &str =
 pub const EDIT_NOTICE: &str = "the rule was edited; late samples of earlier periods may not be counted";
 /// The data may have a new owner, or may be no input of the rule.
 pub const LOST_TAGS_NOTICE: &str =
-    "some of the tenant's data resumed after a pause of days or has an ambiguous key, and may lack tags";
+    "some of the tenant's data may have no tags, because its service is outdated or its key is ambiguous";
 /// The warnings that also occur if the output is correct, and therefore fire no alert.
 pub const ROLLUP_NOTICES: [&str; 4] = [NEW_SERIES_NOTICE, OLD_SAMPLES_NOTICE, EDIT_NOTICE, LOST_TAGS_NOTICE];
 

@@ -40,6 +40,11 @@ const EARLIER_PERIOD_MS: i64 = 30 * DAY_MS;
 const LONG_PERIOD_TIMEOUT: Duration = Duration::from_secs(5);
 const INCOMPLETE_WARNING: &str = "the resource catalog of earlier days is too large, slow or unavailable, so data whose \
      service stopped sending spans and target_info may have no tags";
+/// The time after which a query starts no further period before the recent days.
+const EARLIER_SEARCH_TIMEOUT: Duration = Duration::from_secs(1);
+/// The warning for an incomplete search before the recent days, which usually finds nothing.
+pub(crate) const OLD_CATALOG_WARNING: &str =
+    "data may have no tags if its service stopped sending spans and target_info over 30 days ago";
 /// The signals of donors.
 const SIGNALS: [Signal; 3] = [Signal::Metrics, Signal::Logs, Signal::Traces];
 
@@ -78,25 +83,29 @@ pub(crate) async fn fetch_last_known_resources(
     };
     let mut search = tricord_runtime::blocking_when(is_large, start_search).await;
 
+    if search.is_incomplete() {
+        context.warn(INCOMPLETE_WARNING);
+    }
+
     // If time runs out, the next query continues after the periods that this one has cached.
-    let deadline = Instant::now() + LONG_PERIOD_TIMEOUT;
+    let deadline = Instant::now() + EARLIER_SEARCH_TIMEOUT;
     let mut end_ms = (start_ms / DAY_MS - RECENT_DAYS) * DAY_MS - 1;
     while end_ms >= 0 && search.needs_earlier_period() {
         if Instant::now() >= deadline {
-            context.warn(INCOMPLETE_WARNING);
+            context.warn(OLD_CATALOG_WARNING);
             break;
         }
 
         // The period must be longer than a day, so that `LONG_PERIOD_TIMEOUT` applies to it.
         let start_ms = (end_ms - DAY_MS).max(0) / EARLIER_PERIOD_MS * EARLIER_PERIOD_MS;
         let donors = load_period(engine, context, CatalogQuery { start_ms, end_ms }, &mut missing).await?;
+        if donors.is_incomplete {
+            context.warn(OLD_CATALOG_WARNING);
+        }
         search = tricord_runtime::blocking_when(is_large, move || search.with_earlier_period(donors)).await;
         end_ms = start_ms - 1;
     }
 
-    if search.is_incomplete() {
-        context.warn(INCOMPLETE_WARNING);
-    }
     missing.sort_unstable();
     missing.dedup();
 
