@@ -376,11 +376,11 @@ impl TailPoller {
         let executor = self.proxy.start_log_query(&context).await?;
         let lines = executor.query_lines(LogLinesQuery { cursor: Some(cursor), ..query }).await?;
         self.warning = executor.warning();
-        if self.warning.is_some() {
+
+        let (missing, mut resources) = executor.finish();
+        if !missing.is_empty() {
             self.interrupted_at = Some(Instant::now());
         }
-
-        let (_, mut resources) = executor.finish();
         resources.release_permit();
         self.memory = resources;
         Ok(lines)
