@@ -69,8 +69,7 @@ pub(super) async fn delete_records(
         false => delete::count_matches(engine, tenant, requested, MAX_COUNTED_LINES).await,
     };
     let warning = match left_count {
-        // The search for a match does not find dropped samples.
-        Some(0) if has_matched || downsampled.is_some() => downsampled,
+        Some(0) if has_matched => None,
         Some(0) => {
             Some("the delete matched nothing; check the tenant, the selector and the time range".to_owned())
         }
@@ -86,7 +85,7 @@ pub(super) async fn delete_records(
 
     let local_only = engine.federation().local_only_warning(tenant);
     let mut response = StatusCode::NO_CONTENT.into_response();
-    set_warning_headers(response.headers_mut(), warning.iter().chain(&local_only));
+    set_warning_headers(response.headers_mut(), downsampled.iter().chain(&warning).chain(&local_only));
     Ok(response)
 }
 
