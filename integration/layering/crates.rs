@@ -258,7 +258,6 @@ const ROOT_SUBCRATES: &[(&str, &[&str])] = &[
             "api",
             "auth",
             "file-io",
-            "agent-control",
             "http-client",
             "metadata-client",
             "model",
@@ -270,6 +269,7 @@ const ROOT_SUBCRATES: &[(&str, &[&str])] = &[
     (
         "ruler-backend",
         &[
+            "agent-control",
             "api",
             "cluster-status",
             "correlation",

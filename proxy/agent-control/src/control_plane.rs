@@ -350,7 +350,7 @@ impl ControlPlane {
         let series = LabelQuery { matchers: matchers.into(), start_ms, end_ms, limit: 0 };
 
         let context = self.engine.context(tenant.clone().into(), now_ms()).with_permit_of(query);
-        let context = context.with_partial_results(true).without_shard_wait().without_foreign_members();
+        let context = context.with_partial_results(true).without_shard_wait();
         let names =
             list_label_values(&self.engine, &context, METRIC_NAME.to_owned(), series).await?.value.items;
 

@@ -82,7 +82,7 @@ fn find_span_counts(proxy: &Proxy, body: &FragmentBody) -> Option<(CountSource, 
             Some((CountSource::SpanMetrics, Period { start_ms: query.start_ms, end_ms: query.end_ms }))
         }
         FragmentBody::Sql(sql) => find_scanned_counts(&sql.scan),
-        // The warnings about stored spans do not depend on the end of the range.
+        // An open range can only add warnings.
         FragmentBody::TraceqlSeries(query) => spans(query.first_ns.saturating_sub(query.step_ns)),
         FragmentBody::OperationStats(query) => spans(i64::try_from(query.start_ns).ok()?),
         _ => None,
