@@ -99,7 +99,7 @@ struct PrometheusText {
 #[serde(default)]
 struct FileReferences {
     global: RuleDefaults,
-    rule_files: Vec<String>,
+    rule_files: Option<Vec<String>>,
     scrape_config_files: Vec<String>,
 }
 
@@ -304,8 +304,8 @@ impl FileContent for PrometheusRulesContent {
     fn read(setting: &Path) -> Result<Self> {
         let main = PrometheusText::read(setting)?;
         let references = main.references()?;
-        let files = main.read_matching(&references.rule_files)?;
-        let has_empty_list = references.rule_files.is_empty() && main.text.contains("rule_files: []");
+        let files = main.read_matching(references.rule_files.as_deref().unwrap_or_default())?;
+        let has_empty_list = references.rule_files.as_ref().is_some_and(Vec::is_empty);
         Ok(Self { tenant: main.tenant, defaults: references.global, files, has_empty_list })
     }
 
@@ -407,6 +407,9 @@ mod tests {
         assert!(read("rules.yml", "").check_reload(&current).is_err());
         assert!(read("p.yml", "global: {}").check_reload(&current).is_err());
         assert!(read("p.yml", "rule_files: []").check_reload(&current).is_ok());
+        for text in ["# rule_files: []\nglobal: {}", "rule_files:\n", "rule_files:\n  -\n"] {
+            assert!(read("p.yml", text).check_reload(&current).is_err(), "{text:?}");
+        }
     }
 
     #[test]
