@@ -11,7 +11,7 @@ use tricord_api::routes::{admin, federation, prometheus};
 use tricord_api::types::relabeling::RelabelRules;
 use tricord_import::probe::{ProbeSet, SeriesProbe, read_times};
 use tricord_import::remote_read;
-use tricord_model::downsampling::RESOLUTION_NOTICE;
+use tricord_model::downsampling::{MAX_INTERVAL_MS, RESOLUTION_NOTICE};
 use tricord_model::{Labels, Matcher, TAG_PREFIX, format_timestamp};
 use tricord_promql::ast::VectorSelector;
 use tricord_relabel::{RelabeledSeries, WriteRules};
@@ -21,9 +21,6 @@ use super::limits::ServerLimits;
 use crate::client::ApiClient;
 use crate::retry;
 use crate::table::format_count;
-
-/// The longest interval of a downsampling rule. Each interval keeps at least one sample.
-const MAX_DOWNSAMPLING_INTERVAL_MS: i64 = 10 * 60_000;
 
 /// The result of a verification, with its description.
 pub(super) enum Verification {
@@ -149,8 +146,9 @@ impl<'a> TenantReader<'a> {
     /// Returns whether the series has downsampled data around `t_ms`.
     async fn is_downsampled(&self, labels: &Labels, t_ms: i64) -> Result<bool> {
         let selector = VectorSelector { matchers: self.select(labels).1, ..VectorSelector::default() };
-        let query = format!("count_over_time({selector}[{}ms])", 2 * MAX_DOWNSAMPLING_INTERVAL_MS);
-        let time_s = t_ms.saturating_add(MAX_DOWNSAMPLING_INTERVAL_MS) as f64 / 1000.0;
+        // Each downsampled interval keeps at least one sample.
+        let query = format!("count_over_time({selector}[{}ms])", 2 * MAX_INTERVAL_MS);
+        let time_s = t_ms.saturating_add(MAX_INTERVAL_MS) as f64 / 1000.0;
         let request =
             || prometheus::QUERY.request(&()).param("query", &query).param("time", time_s).into_form();
 
