@@ -18,7 +18,7 @@ VERSION ?= $(shell . scripts/environment.sh && workspace_version)
 COMMIT ?= $(shell git describe --always --abbrev=12 --exclude='*' --dirty 2>/dev/null)
 IMAGE ?= tricord:$(VERSION)
 CARGO_TEST = scripts/test.sh --cargo
-UI_NPM = TRICORD_BIN="$(abspath $(TRICORD))" npm --prefix proxy/ui/web
+UI_NPM = TRICORD_BIN="$(abspath $(TRICORD))" npm --prefix ui/web
 SHELLCHECK = $(TRICORD_CACHE)/ruff/bin/shellcheck --external-sources
 RUFF = RUFF_NO_CACHE=true $(TRICORD_CACHE)/ruff/bin/ruff
 ARGS ?=

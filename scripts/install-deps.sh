@@ -205,7 +205,7 @@ this script uses to download Node.js into $TRICORD_CACHE."
 # Installs the web UI's packages, including the development tools, if the lockfile has changed.
 ui_tools() {
     need_node 18 "the web UI's tests need version 18"
-    web=proxy/ui/web
+    web=ui/web
     cmp -s "$web/package-lock.json" "$web/node_modules/.installed-lockfile" && return 0
     say "installing the web UI's development tools in $web/node_modules"
     (cd "$web" && npm ci --include=dev --ignore-scripts --loglevel=error >&2)

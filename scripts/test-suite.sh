@@ -86,7 +86,7 @@ print_lint_result() {
 scripts/test.sh --cargo --no-run --test integration &
 compiler_pid=$!
 scripts/install-deps.sh nextest ui
-[[ $suite =~ soak|pipelines ]] || stage "web UI unit tests" npm --prefix proxy/ui/web test
+[[ $suite =~ soak|pipelines ]] || stage "web UI unit tests" npm --prefix ui/web test
 wait "$compiler_pid"
 [ "$suite" != test ] || scripts/test.sh --record "$report" --test integration
 
@@ -123,7 +123,7 @@ case "$suite" in
         # Other programs have timeouts that the tests cannot raise, so fewer of these tests run concurrently.
         stage "Rust tests with other programs" run_rust_tests --test-threads 3 --run-ignored only --filterset "$selected"
         stage "sample on three hosts" run_on_three_hosts "$(scripts/test-hosts-filter.sh sample)"
-        stage "web UI walks" npm --prefix proxy/ui/web run walks
+        stage "web UI walks" npm --prefix ui/web run walks
         ;;
     test-pipelines)
         stage "Rust tests of pipelines" run_rust_tests --test-threads 2 --run-ignored only --filterset "$selected"

@@ -1,4 +1,4 @@
-//! Tests that the binary serves the bundled web UI. The walks in `proxy/ui/web` test the UI in a browser.
+//! Tests that the binary serves the bundled web UI. The walks in `ui/web` test the UI in a browser.
 
 use anyhow::{Context, Result, ensure};
 use tokio::process::Command;

@@ -27,8 +27,5 @@ fn route_reference_is_up_to_date() {
 
 #[test]
 fn typescript_module_is_up_to_date() {
-    check_file(
-        "proxy/ui/web/src/api/generated.ts",
-        |_| typescript::render(&tricord_api::openapi::document()),
-    );
+    check_file("ui/web/src/api/generated.ts", |_| typescript::render(&tricord_api::openapi::document()));
 }

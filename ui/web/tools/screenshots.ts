@@ -28,7 +28,7 @@ interface Failure {
 }
 
 const DATA_FAILURE = { path: /^(?!\/ui\/|\/api\/v1\/whoami)/, status: 503 };
-const IMAGE_DIRECTORY = fileURLToPath(new URL("../../../../docs/images", import.meta.url));
+const IMAGE_DIRECTORY = fileURLToPath(new URL("../../../docs/images", import.meta.url));
 const TAIL_WAIT_MS = 3000;
 const EMPTY_TENANT = "screenshots-empty";
 const FAILED_TRACES = `traces?q=${encodeURIComponent("{ status = error }")}&from=now-10m&to=now-1m`;
