@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::fs;
 
 use anyhow::{Context, Result, ensure};
+use tricord_engine::journal::{Journal, JournalEntry};
+use tricord_engine::{Engine, deletion_log, scheduled_jobs};
 use tricord_metadata_client::ClusterHandle;
 use tricord_model::time_units::DAY_MS;
 use tricord_model::{HumanDuration, Tenant};
-use tricord_proxy_engine::journal::{Journal, JournalEntry};
-use tricord_proxy_engine::{Engine, deletion_log, scheduled_jobs};
 use tricord_runtime::{MemoryBudget, Metrics, now_ms};
 use tricord_testkit::{SingleProcess, TestClient, TestSpan, eventually, now_ns};
 

@@ -74,7 +74,7 @@ const ROLE_SUBCRATES: &[(&str, &str, &[&str])] = &[
     ),
     ("querier-span-metrics", "querier", &["model", "routing", "storage"]),
     (
-        "proxy-engine",
+        "engine",
         "proxy",
         &[
             "model",
@@ -94,7 +94,7 @@ const ROLE_SUBCRATES: &[(&str, &str, &[&str])] = &[
     (
         "federation",
         "proxy",
-        &["model", "yaml", "fragment", "runtime", "http-client", "proxy-engine", "foreign-backends"],
+        &["model", "yaml", "fragment", "runtime", "http-client", "engine", "foreign-backends"],
     ),
     (
         "correlation",
@@ -111,25 +111,15 @@ const ROLE_SUBCRATES: &[(&str, &str, &[&str])] = &[
             "runtime",
             "yaml",
             "metadata-client",
-            "proxy-engine",
+            "engine",
             "trace-analysis",
         ],
     ),
-    ("trace-analysis", "proxy", &["api", "model", "proxy-engine", "runtime", "traceql"]),
+    ("trace-analysis", "proxy", &["api", "model", "engine", "runtime", "traceql"]),
     (
         "incidents",
         "proxy",
-        &[
-            "api",
-            "correlation",
-            "metadata-client",
-            "model",
-            "profile",
-            "promql",
-            "proxy-engine",
-            "runtime",
-            "yaml",
-        ],
+        &["api", "correlation", "metadata-client", "model", "profile", "promql", "engine", "runtime", "yaml"],
     ),
     (
         "proxy-sql",
@@ -145,7 +135,7 @@ const ROLE_SUBCRATES: &[(&str, &str, &[&str])] = &[
             "wire",
             "runtime",
             "sql",
-            "proxy-engine",
+            "engine",
             "correlation",
             "agent-control",
         ],
@@ -162,7 +152,7 @@ const ROLE_SUBCRATES: &[(&str, &str, &[&str])] = &[
             "runtime",
             "wire",
             "metadata-client",
-            "proxy-engine",
+            "engine",
             "correlation",
         ],
     ),
@@ -172,7 +162,7 @@ const ROLE_SUBCRATES: &[(&str, &str, &[&str])] = &[
         &["model", "series", "promql", "logql", "traceql", "fragment", "runtime", "remote-read", "yaml"],
     ),
     ("mcp", "proxy", &["api", "model", "runtime", "traceql"]),
-    ("postgres", "proxy", &["model", "runtime", "auth", "sql", "proxy-engine", "proxy-sql"]),
+    ("postgres", "proxy", &["model", "runtime", "auth", "sql", "engine", "proxy-sql"]),
     ("ui", "proxy", &[]),
     ("ingest-types", "ingester", &["model", "wire"]),
     (
@@ -280,7 +270,7 @@ const ROOT_SUBCRATES: &[(&str, &[&str])] = &[
             "notifications",
             "object-storage",
             "promql",
-            "proxy-engine",
+            "engine",
             "proxy-sql",
             "ruler",
             "rules",
@@ -367,7 +357,7 @@ fn plain_cargo_selects_every_package() {
 #[test]
 fn the_query_engine_and_the_runtime_do_not_use_http_libraries() {
     let packages = packages();
-    for name in ["proxy-engine", "runtime"] {
+    for name in ["engine", "runtime"] {
         let package = packages.iter().find(|package| short_name(package) == name).unwrap();
         for library in ["axum", "http", "hyper", "reqwest", "tonic"] {
             assert!(
@@ -389,8 +379,8 @@ fn forbidden_edges_are_reported() {
         ("querier", "testkit"),
         ("proxy", "storage"),
         ("storage", "runtime"),
-        ("ruler", "proxy-engine"),
-        ("proxy-engine", "http-server"),
+        ("ruler", "engine"),
+        ("engine", "http-server"),
     ] {
         assert_eq!(forbidden_edges(&edge(from, to)), [format!("{from} -> {to}")]);
     }

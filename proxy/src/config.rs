@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
+use tricord_engine::{EngineSettings, Error};
 use tricord_fragment::QueryLimits;
 use tricord_http_server::CorsPolicy;
 use tricord_model::{ByteSize, HumanDuration, RetentionPolicy, RetentionSettings};
-use tricord_proxy_engine::{EngineSettings, Error};
 use tricord_trace_analysis::source_links::{SourceLinkOverride, check_overrides};
 
 /// Settings of the query proxy.

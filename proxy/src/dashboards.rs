@@ -12,10 +12,10 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::sync::{Mutex as AsyncMutex, OwnedMutexGuard};
+use tricord_engine::Error;
 use tricord_metadata_client::{ClusterHandle, ObjectCollection, Precondition};
 use tricord_model::Tenant;
 use tricord_model::text::truncate_chars;
-use tricord_proxy_engine::Error;
 
 pub use document::DashboardDocument;
 pub(crate) use document::numeric_id;

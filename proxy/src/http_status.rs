@@ -1,6 +1,6 @@
 //! Maps the engine's error kinds to HTTP status codes.
 
-use tricord_proxy_engine::ErrorKind;
+use tricord_engine::ErrorKind;
 
 /// The HTTP status code of an error in the Prometheus API. The other APIs derive theirs from it.
 pub(crate) trait HttpStatus {

@@ -1,6 +1,6 @@
 //! The query proxy: the HTTP and gRPC query APIs of Prometheus, Loki, Tempo, Jaeger and Pyroscope.
 //!
-//! A handler in [`api`] parses a request, calls an entry point of `tricord_proxy_engine` and renders the
+//! A handler in [`api`] parses a request, calls an entry point of `tricord_engine` and renders the
 //! result. Admission control, planning, sending fragments to data nodes and merging belong to the engine. All
 //! handlers share one [`Proxy`].
 //!

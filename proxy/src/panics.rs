@@ -9,8 +9,8 @@ use axum::body::{Body, Bytes, HttpBody};
 use futures::FutureExt;
 use hyper::body::Frame;
 use prometheus_client::metrics::counter::Counter;
+use tricord_engine::Error;
 use tricord_http_server::panic_message;
-use tricord_proxy_engine::Error;
 
 /// Logs and counts a panic, and returns the error for the client.
 pub(crate) fn record_panic(panic: &(dyn Any + Send), panics: &Counter) -> Error {

@@ -16,11 +16,11 @@ use bytes::Bytes;
 use futures::Stream;
 use prost::Message;
 use tokio::sync::mpsc;
+use tricord_engine::resources::QueryResources;
+use tricord_engine::series_reader::{MIN_DOWNSAMPLED_AGE_MS, SeriesReader};
+use tricord_engine::{Error, TenantSet};
 use tricord_model::downsampling::{RESOLUTION_NOTICE, format_interval};
 use tricord_model::{Labels, SeriesPoints, with_regex_budget};
-use tricord_proxy_engine::resources::QueryResources;
-use tricord_proxy_engine::series_reader::{MIN_DOWNSAMPLED_AGE_MS, SeriesReader};
-use tricord_proxy_engine::{Error, TenantSet};
 
 use crate::panics::guard_task;
 use crate::response_body::{self, PERMIT_RELEASE_DELAY, receiver_stream};

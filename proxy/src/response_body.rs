@@ -16,8 +16,8 @@ use futures::{FutureExt, Stream, StreamExt};
 use parking_lot::Mutex;
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::resources::{QueryResources, drop_in_background};
+use tricord_engine::Error;
+use tricord_engine::resources::{QueryResources, drop_in_background};
 
 /// Renders a body incrementally. Each call appends the next part to the buffer, or returns `false` if none is
 /// left.
@@ -279,8 +279,8 @@ impl Stream for StreamingBody {
 
 #[cfg(test)]
 mod tests {
-    use tricord_proxy_engine::EngineMetrics;
-    use tricord_proxy_engine::admission::AdmissionLimit;
+    use tricord_engine::EngineMetrics;
+    use tricord_engine::admission::AdmissionLimit;
     use tricord_runtime::MemoryBudget;
 
     use super::*;

@@ -6,10 +6,10 @@ use std::time::{Duration, Instant};
 
 use tricord_agent_control::{ControlPlane, MAX_MESSAGE_BYTES};
 use tricord_correlation::EntityDefinitions;
+use tricord_engine::scatter::ScatterExecutor;
+use tricord_engine::{Engine, EngineSettings, Error};
 use tricord_metadata_client::{ClusterHandle, TenantUse};
 use tricord_model::{HumanDuration, LimitOverrides, Tenant};
-use tricord_proxy_engine::scatter::ScatterExecutor;
-use tricord_proxy_engine::{Engine, EngineSettings, Error};
 use tricord_runtime::{TenantPermit, TenantSemaphore};
 
 use crate::config::Config;

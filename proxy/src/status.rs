@@ -8,8 +8,8 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tricord_cluster_status::ClusterView;
+use tricord_engine::Error;
 use tricord_metadata_client::{ClusterHandle, TenantUse};
-use tricord_proxy_engine::Error;
 
 /// How long a result is reused, counted from the start of its call.
 const CACHE_TTL: Duration = Duration::from_secs(1);

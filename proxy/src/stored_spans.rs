@@ -61,12 +61,12 @@ pub(crate) fn group_spans(records: &[SpanRecord]) -> Vec<ResourceGroup> {
 #[cfg(test)]
 pub(crate) fn resource_spans(
     records: &[SpanRecord],
-) -> Result<Vec<opentelemetry_proto::tonic::trace::v1::ResourceSpans>, tricord_proxy_engine::Error> {
+) -> Result<Vec<opentelemetry_proto::tonic::trace::v1::ResourceSpans>, tricord_engine::Error> {
     use opentelemetry_proto::tonic::common::v1::InstrumentationScope;
     use opentelemetry_proto::tonic::resource::v1::Resource;
     use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, ScopeSpans, Span};
-    use tricord_proxy_engine::Error;
-    use tricord_proxy_engine::traceql::decode;
+    use tricord_engine::Error;
+    use tricord_engine::traceql::decode;
 
     let scope_spans = |group: ScopeGroup| {
         let scope = Some(decode::<InstrumentationScope>(&group.scope)?);
@@ -86,9 +86,9 @@ mod tests {
     use opentelemetry_proto::tonic::resource::v1::Resource;
     use opentelemetry_proto::tonic::trace::v1::Span;
     use prost::Message;
+    use tricord_engine::merge::trace::merge_spans;
     use tricord_fragment::{Partial, PartialBody};
     use tricord_model::TraceId;
-    use tricord_proxy_engine::merge::trace::merge_spans;
 
     use super::*;
 

@@ -10,12 +10,12 @@ use tokio::runtime::Handle;
 use tokio::time::{sleep, timeout};
 use tricord_api::types::agents::{AgentIdentity, AgentList, AgentListParams, PolicyReport, SamplingRates};
 use tricord_correlation::Period;
+use tricord_engine::edit_lock::Precondition;
+use tricord_engine::lookup::list_label_values;
+use tricord_engine::{Engine, Error, QueryContext, stored_tenants};
 use tricord_fragment::LabelQuery;
 use tricord_model::time_units::HOUR_MS;
 use tricord_model::{METRIC_NAME, MatchOp, Matcher, ROOT_SAMPLED_METRIC, Tenant};
-use tricord_proxy_engine::edit_lock::Precondition;
-use tricord_proxy_engine::lookup::list_label_values;
-use tricord_proxy_engine::{Engine, Error, QueryContext, stored_tenants};
 use tricord_runtime::{Metrics, Shutdown, now_ms};
 
 use crate::exchange::Exchange;

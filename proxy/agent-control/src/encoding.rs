@@ -5,7 +5,7 @@
 
 use serde::Serialize;
 use tricord_api::types::agents::RolloutHalt;
-use tricord_proxy_engine::Error;
+use tricord_engine::Error;
 
 use crate::observation::PolicyEvidence;
 use crate::policy::{AgentPolicy, PolicyRevision, PolicySet};

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use tricord_api::types::agents::{AgentConfigFile, AgentIdentity, ConfigStatus};
+use tricord_engine::{Error, ErrorKind};
 use tricord_model::protobuf::{self, ProtoFields, WireError, put};
-use tricord_proxy_engine::{Error, ErrorKind};
 
 /// Maximum size of an agent's message, before and after decompression.
 pub const MAX_MESSAGE_BYTES: usize = 512 << 10;

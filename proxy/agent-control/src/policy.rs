@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use tricord_api::types::agents::{AgentIdentity, PolicySpec, RolloutHalt, RolloutState};
+use tricord_engine::Error;
+use tricord_engine::edit_lock::ETag;
+use tricord_engine::resources::QueryResources;
 use tricord_model::Labels;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::edit_lock::ETag;
-use tricord_proxy_engine::resources::QueryResources;
 
 use crate::observation::{Observation, PolicyEvidence, RevisionEvidence, is_default};
 use crate::spec::{has_same_content, is_selected};

@@ -1,8 +1,8 @@
 //! The validation of a policy's definition, and the selection of agents.
 
 use tricord_api::types::agents::{AgentIdentity, AgentSelector, PolicySpec};
+use tricord_engine::Error;
 use tricord_model::HumanDuration;
-use tricord_proxy_engine::Error;
 
 /// Maximum size of a policy's JSON definition.
 pub const MAX_POLICY_BYTES: usize = 128 << 10;

@@ -8,10 +8,10 @@ use tokio::time::Instant;
 use tricord_api::types::agents::PolicySpec;
 use tricord_correlation::changes::{NewChange, record_change};
 use tricord_correlation::{CorrelationSession, ServiceId};
+use tricord_engine::edit_lock::{self, Precondition};
+use tricord_engine::resources::QueryResources;
+use tricord_engine::{Engine, Error, QueryContext, documents};
 use tricord_model::Tenant;
-use tricord_proxy_engine::edit_lock::{self, Precondition};
-use tricord_proxy_engine::resources::QueryResources;
-use tricord_proxy_engine::{Engine, Error, QueryContext, documents};
 use tricord_runtime::now_ms;
 
 use crate::encoding::{EncodedDocument, POLICY_PREFIX, decode_documents, unused_documents};

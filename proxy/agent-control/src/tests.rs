@@ -6,7 +6,7 @@ mod server;
 
 use serde_json::json;
 use tricord_api::types::agents::{AgentIdentity, ConfigStatus, PolicySpec, RolloutHalt};
-use tricord_proxy_engine::edit_lock::ETag;
+use tricord_engine::edit_lock::ETag;
 
 use crate::agent::AgentState;
 use crate::observation::Observation;

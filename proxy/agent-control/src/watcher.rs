@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 use prometheus_client::metrics::counter::Counter;
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout};
-use tricord_proxy_engine::Error;
+use tricord_engine::Error;
 use tricord_runtime::LogLimiter;
 
 use crate::encoding::EncodedDocument;

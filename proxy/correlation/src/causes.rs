@@ -50,8 +50,8 @@ use std::sync::Arc;
 
 use futures::future::try_join;
 use tricord_api::types::causes::CausesReport;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::catalog::CatalogEntry;
+use tricord_engine::Error;
+use tricord_engine::catalog::CatalogEntry;
 
 use crate::definitions::EntityDefinitions;
 use crate::period::{MINUTE_MS, Period};

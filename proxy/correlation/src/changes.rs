@@ -12,8 +12,8 @@ mod rollouts;
 
 use futures::future::try_join3;
 use tricord_api::types::changes::ChangesReport;
+use tricord_engine::Error;
 use tricord_model::is_compatible;
-use tricord_proxy_engine::Error;
 
 use crate::period::{MINUTE_MS, Period};
 use crate::resource::ServiceId;

@@ -5,10 +5,10 @@
 
 use std::collections::HashMap;
 
+use tricord_engine::Error;
+use tricord_engine::catalog::{CatalogEntry, resolve_labels};
 use tricord_model::text::{quote, truncate_chars};
 use tricord_model::{Labels, Signal, is_compatible};
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::catalog::{CatalogEntry, resolve_labels};
 
 use crate::definitions::{EventDefinition, EventSource};
 use crate::log_fields::to_field_name;

@@ -15,8 +15,8 @@ mod source;
 mod spans;
 
 use tricord_api::types::compare::{CompareFinding, CompareReport, ComparedValue, PopulationSummary};
+use tricord_engine::Error;
 use tricord_model::time_units::DAY_MS;
-use tricord_proxy_engine::Error;
 
 use crate::QueryLanguage;
 use crate::period::Period;

@@ -34,9 +34,9 @@ use std::sync::Arc;
 use futures::FutureExt;
 use futures::future::{BoxFuture, try_join, try_join_all, try_join3};
 use tricord_api::types::correlate::CorrelateReport;
+use tricord_engine::Error;
+use tricord_engine::catalog::{CatalogEntry, ResourceIdentity};
 use tricord_model::{Labels, Signal};
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::catalog::{CatalogEntry, ResourceIdentity};
 
 pub use frames::{FrameLocation, link_frames};
 pub use trace_reference::{TraceReference, parse_hex_id};

@@ -14,11 +14,11 @@ use std::sync::LazyLock;
 use regex_automata::meta::Regex;
 use serde::{Deserialize, Deserializer};
 use tricord_api::types::entities::EntityKind;
+use tricord_engine::Error;
 use tricord_fragment::operation_stats::OperationField;
 use tricord_model::compile_search;
 use tricord_model::text::is_plain_metric;
 use tricord_promql::parser::{ParserOptions, parse};
-use tricord_proxy_engine::Error;
 
 pub use conditions::{CLUSTER_LABELS, ConditionDefinition, RemovalDefinition};
 pub(crate) use events::{EventDefinition, EventSource};

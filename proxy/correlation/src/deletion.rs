@@ -7,10 +7,10 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
 use tricord_api::types::erasure::{ErasedTrace, ErasureReport};
+use tricord_engine::erasure::{self, MAX_FOUND_TRACES, TraceSelection};
+use tricord_engine::{Engine, Error, delete};
 use tricord_fragment::trace::TraceSummary;
 use tricord_model::{DeletionSpec, Tenant, TraceId};
-use tricord_proxy_engine::erasure::{self, MAX_FOUND_TRACES, TraceSelection};
-use tricord_proxy_engine::{Engine, Error, delete};
 
 use crate::snapshots::list_archives;
 

@@ -1,10 +1,10 @@
 //! Reads from `up` when a service was down, and estimates the requests that it has lost.
 
+use tricord_engine::Error;
+use tricord_engine::catalog::ENVIRONMENT_LABELS;
 use tricord_model::escape_regexp;
 use tricord_model::text::quote;
 use tricord_promql::value::EvalGrid;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::catalog::ENVIRONMENT_LABELS;
 
 use crate::period::{MINUTE_MS, Period};
 use crate::resource::{ServiceId, any_of};

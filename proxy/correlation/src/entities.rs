@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use futures::future::try_join;
 use tricord_api::types::entities::{Entity, EntityId, EntityKind, EntityList, RelationKind};
-use tricord_proxy_engine::Error;
+use tricord_engine::Error;
 
 use crate::definitions::EntityDefinitions;
 use crate::reader::{EntityDirectory, OperationOptions, SystemReader, Timeline, assign_exporters};

@@ -13,9 +13,9 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use tricord_api::types::impact::{AffectedShare, CallerImpact, EndpointImpact, ImpactReport};
+use tricord_engine::Error;
 use tricord_model::captures::NOT_CAPTURE_CONDITION;
 use tricord_model::text::quote;
-use tricord_proxy_engine::Error;
 
 use crate::period::Period;
 use crate::resource::{ServiceId, ServiceSelectors};

@@ -7,9 +7,9 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
+use tricord_engine::Error;
 use tricord_fragment::operation_stats::{OperationField, OperationRole};
 use tricord_model::text::quote;
-use tricord_proxy_engine::Error;
 
 use crate::definitions::EntityDefinitions;
 use crate::downtime::{MAX_QUERY_MS, STEP_MS, estimate_lost_requests, read_down_shares, select_targets};

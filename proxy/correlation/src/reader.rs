@@ -25,9 +25,9 @@ mod timeline;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use tricord_engine::Error;
+use tricord_engine::catalog::CatalogEntry;
 use tricord_model::{SERVICE_GRAPH_PREFIX, SPAN_METRICS_PREFIX, Signal};
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::catalog::CatalogEntry;
 
 use crate::definitions::EntityDefinitions;
 use crate::period::MAX_SCRAPE_INTERVAL_MS;

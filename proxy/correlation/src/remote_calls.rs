@@ -6,12 +6,12 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use tricord_engine::Error;
+use tricord_engine::operation_stats::SampledOperations;
 use tricord_fragment::operation_stats::{
     Callee, OperationField, OperationKey, OperationOutcome, OperationRole, SpanExample, service_labels,
 };
 use tricord_model::{SpanRecord, TraceId, protobuf};
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::operation_stats::SampledOperations;
 
 use crate::resource::resource_labels;
 use crate::session::CorrelationSession;

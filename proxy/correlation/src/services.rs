@@ -15,9 +15,9 @@ pub use tricord_api::types::catalog::ResourceSummary;
 use tricord_api::types::catalog::{
     ResourceList, ServiceDetails, ServiceList, ServiceSummary, ServiceTraffic, SignalActivity,
 };
+use tricord_engine::Error;
+use tricord_engine::catalog::{CatalogEntry, ResourceIdentity};
 use tricord_model::Signal;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::catalog::{CatalogEntry, ResourceIdentity};
 
 use crate::definitions::EntityDefinitions;
 use crate::period::{HOUR_MS, Period};

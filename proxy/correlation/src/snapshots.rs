@@ -14,8 +14,8 @@ mod expiry;
 mod selection;
 
 pub use tricord_api::types::snapshots::{Snapshot, SnapshotSize, SnapshotState};
+use tricord_engine::{Engine, Error, deletion_log};
 use tricord_model::{DeletionTarget, Tenant};
-use tricord_proxy_engine::{Engine, Error, deletion_log};
 use tricord_runtime::now_ms;
 
 use crate::period::Period;

@@ -19,11 +19,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tricord_api::types::tags::TagTableSummary;
+use tricord_engine::Error;
+use tricord_engine::catalog::CatalogEntry;
+use tricord_engine::edit_lock::{ETag, Precondition};
+use tricord_engine::tags::table::TagTable;
 use tricord_model::TAG_PREFIX;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::catalog::CatalogEntry;
-use tricord_proxy_engine::edit_lock::{ETag, Precondition};
-use tricord_proxy_engine::tags::table::TagTable;
 
 use crate::session::CorrelationSession;
 use builder::{SheetRow, UploadSheet, UploadWarnings};

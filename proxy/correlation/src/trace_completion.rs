@@ -2,8 +2,8 @@
 
 mod search;
 
+use tricord_engine::Error;
 use tricord_model::SpanRecord;
-use tricord_proxy_engine::Error;
 use tricord_trace_analysis::completion::repair_and_link;
 
 use crate::session::CorrelationSession;

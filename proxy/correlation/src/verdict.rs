@@ -24,8 +24,8 @@ use tricord_api::types::verdict::{
     ComparisonMethod, DeploymentAnalysis, DeploymentVerdict, MeasurementKind, VerdictMeasurement,
     VerdictReport,
 };
+use tricord_engine::Error;
 use tricord_model::time_units::DAY_MS;
-use tricord_proxy_engine::Error;
 
 use crate::definitions::EntityDefinitions;
 use crate::period::{MINUTE_MS, Period};

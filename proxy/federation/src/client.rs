@@ -8,13 +8,11 @@ use prometheus_client::metrics::counter::Counter;
 use prometheus_client::metrics::family::Family;
 use prometheus_client::metrics::histogram::Histogram;
 use reqwest::Url;
+use tricord_engine::ClusterName;
+use tricord_engine::federation::{MemberClient, MemberError, MemberKind, MemberRequest, MemberResponse};
 use tricord_foreign_backends::{BackendKind, BackendOptions};
 use tricord_http_client::HttpClient;
 use tricord_model::HumanDuration;
-use tricord_proxy_engine::ClusterName;
-use tricord_proxy_engine::federation::{
-    MemberClient, MemberError, MemberKind, MemberRequest, MemberResponse,
-};
 use tricord_runtime::{LogLimiter, Metrics, latency_histogram};
 
 use crate::endpoint::HealthProbe;

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use reqwest::Url;
 use serde::Deserialize;
+use tricord_engine::ClusterName;
+use tricord_engine::federation::{Federation, MAX_MEMBERS, Member, MemberClient, MemberKind};
 use tricord_http_client::{HttpClient, Secret, redact_value, with_http_client_fields};
 use tricord_model::{HumanDuration, Tenant};
-use tricord_proxy_engine::ClusterName;
-use tricord_proxy_engine::federation::{Federation, MAX_MEMBERS, Member, MemberClient, MemberKind};
 use tricord_runtime::Metrics;
 
 use crate::CLUSTERS_HEADER;

@@ -5,14 +5,14 @@ use std::time::Duration;
 use http::Method;
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep_until};
+use tricord_engine::Error;
+use tricord_engine::federation::{MemberError, MemberRequest, MemberResponse};
+use tricord_engine::resources::{QueryResources, estimate_partial_bytes};
+use tricord_engine::scatter::CallReport;
 use tricord_foreign_backends::{
     BackendOptions, BackendRequest, BackendResponse, BackendResult, BackendTransport, Error as BackendError,
 };
 use tricord_fragment::Partial;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::federation::{MemberError, MemberRequest, MemberResponse};
-use tricord_proxy_engine::resources::{QueryResources, estimate_partial_bytes};
-use tricord_proxy_engine::scatter::CallReport;
 
 use crate::transport::{HttpRequest, HttpResponse, MemberTransport};
 

@@ -1,7 +1,7 @@
 //! The connections from the entry point of a federation to its members.
 //!
 //! [`FederationConfig`] is the validated `--federation` file. It creates the engine's
-//! [`Federation`](tricord_proxy_engine::federation::Federation), with one HTTP client per remote member. The
+//! [`Federation`](tricord_engine::federation::Federation), with one HTTP client per remote member. The
 //! engine plans queries, adds the cluster label and merges the results.
 //!
 //! A Tricord member receives the fragment itself and returns its partials ([`protocol`]). For other products,

@@ -5,10 +5,10 @@ use std::time::Duration;
 use http::header::CONTENT_TYPE;
 use http::{HeaderMap, HeaderValue, StatusCode};
 use serde::Deserialize;
+use tricord_engine::Error;
+use tricord_engine::federation::{MemberError, MemberRequest, MemberResponse};
+use tricord_engine::resources::{GrowingReservation, estimate_partial_bytes};
 use tricord_fragment::Partial;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::federation::{MemberError, MemberRequest, MemberResponse};
-use tricord_proxy_engine::resources::{GrowingReservation, estimate_partial_bytes};
 
 use crate::protocol::{self, EncodedResponse, FRAGMENT_PATH, SHARD_STRIDE_PARAMETER, split_response};
 use crate::transport::{HttpRequest, HttpResponse, MemberTransport};

@@ -5,11 +5,11 @@
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
+use tricord_engine::Error;
+use tricord_engine::federation::MemberResponse;
+use tricord_engine::scatter::{CallReport, MissingReason, MissingShard};
 use tricord_model::ShardId;
 use tricord_model::codec::{CodecError, Reader, Writer};
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::federation::MemberResponse;
-use tricord_proxy_engine::scatter::{CallReport, MissingReason, MissingShard};
 
 /// The route of the member's endpoint.
 pub const FRAGMENT_PATH: &str = "/api/v1/federation/fragment";

@@ -6,11 +6,11 @@ use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, StatusCode};
 use reqwest::Url;
 use tokio::task::JoinHandle;
+use tricord_engine::Error;
+use tricord_engine::federation::{LOCAL_ONLY, MemberError};
+use tricord_engine::resources::{GrowingReservation, QueryResources};
 use tricord_http_client::{HttpClient, error_message};
 use tricord_model::Tenant;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::federation::{LOCAL_ONLY, MemberError};
-use tricord_proxy_engine::resources::{GrowingReservation, QueryResources};
 use tricord_runtime::MemoryBudget;
 
 use crate::CLUSTERS_HEADER;

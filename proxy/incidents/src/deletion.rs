@@ -11,9 +11,9 @@ use tricord_api::types::incidents::Incident;
 use tricord_correlation::period::{MINUTE_MS, Period};
 use tricord_correlation::reader::count_lines_by_service;
 use tricord_correlation::{CorrelationSession, QueryLanguage, deletion, snapshots};
+use tricord_engine::erasure::TraceSelection;
+use tricord_engine::{Engine, Error, delete};
 use tricord_model::{DeletionSpec, DeletionTarget, Tenant};
-use tricord_proxy_engine::erasure::TraceSelection;
-use tricord_proxy_engine::{Engine, Error, delete};
 use tricord_runtime::now_ms;
 
 use crate::incidents::remove_expired_snapshots;

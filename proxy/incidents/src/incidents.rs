@@ -20,8 +20,8 @@ use tricord_api::types::causes::CausesReport;
 pub use tricord_api::types::incidents::{Incident, IncidentStatus};
 use tricord_api::types::incidents::{IncidentEventKind, IncidentNote};
 use tricord_api::types::inspection::FindingKind;
+use tricord_engine::Error;
 use tricord_model::DeletionTarget;
-use tricord_proxy_engine::Error;
 
 use crate::inspection::{InspectionOutcome, InspectionRequest, run_checks};
 use crate::matching::{self, is_open, to_service};

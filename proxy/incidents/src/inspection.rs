@@ -51,7 +51,7 @@ use tricord_api::types::inspection::{Finding, FindingKind, InspectionReport, Sev
 use tricord_correlation::definitions::EntityDefinitions;
 use tricord_correlation::session::CorrelationSession;
 use tricord_correlation::wording::count_of;
-use tricord_proxy_engine::Error;
+use tricord_engine::Error;
 
 use crate::{slos, store};
 use abrupt::BaselineLevels;

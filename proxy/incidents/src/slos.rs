@@ -17,8 +17,8 @@ use tricord_correlation::missed_requests::{CallerCache, MissedRequestSearch};
 use tricord_correlation::period::{MINUTE_MS, Period};
 use tricord_correlation::session::CorrelationSession;
 use tricord_correlation::wording::format_date_and_time;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::edit_lock::{ETag, Precondition, check_precondition};
+use tricord_engine::Error;
+use tricord_engine::edit_lock::{ETag, Precondition, check_precondition};
 
 use counter::{EventCounter, EventCounts};
 pub use definition::{MAX_PERIOD_DAYS, check_definition, parse_definition};

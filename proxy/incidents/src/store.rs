@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use tricord_api::types::incidents::{INCIDENT_DOCUMENT_KIND as DOCUMENT_KIND, Incident};
 use tricord_correlation::session::CorrelationSession;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::edit_lock::Precondition;
+use tricord_engine::Error;
+use tricord_engine::edit_lock::Precondition;
 
 use crate::quotes;
 

@@ -5,7 +5,7 @@ use std::ops::Range;
 use bytes::BytesMut;
 use jiff::tz::TimeZone;
 use pgwire::messages::data::{DataRow, FieldDescription, RowDescription};
-use tricord_proxy_engine::scatter::describe_missing;
+use tricord_engine::scatter::describe_missing;
 use tricord_proxy_sql::SqlResult;
 use tricord_proxy_sql::datafusion::arrow::datatypes::Schema;
 use tricord_proxy_sql::datafusion::arrow::record_batch::RecordBatch;

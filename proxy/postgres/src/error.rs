@@ -4,7 +4,7 @@ use std::io;
 
 use pgwire::error::PgWireError;
 use tricord_auth::LoginError;
-use tricord_proxy_engine::{Error as EngineError, ErrorKind};
+use tricord_engine::{Error as EngineError, ErrorKind};
 use tricord_proxy_sql::SqlError;
 use tricord_proxy_sql::datafusion::arrow::error::ArrowError;
 

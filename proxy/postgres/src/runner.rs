@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use tricord_auth::Authenticator;
-use tricord_proxy_engine::QueryContext;
+use tricord_engine::QueryContext;
 use tricord_proxy_sql::datafusion::scalar::ScalarValue;
 use tricord_proxy_sql::{PostgresSession, QueryDescription, SqlEngine, SqlQuery, SqlResult};
 use tricord_runtime::now_ms;

@@ -9,9 +9,9 @@ use datafusion::common::{DFSchema, ScalarValue};
 use datafusion::error::Result;
 use datafusion::logical_expr::utils::split_conjunction;
 use datafusion::logical_expr::{Expr, lit};
+use tricord_engine::QueryContext;
+use tricord_engine::plan::virtual_label::CLUSTER_LABEL;
 use tricord_fragment::sql::{ScanColumn, ScanCondition, StoredTable, ValueTest};
-use tricord_proxy_engine::QueryContext;
-use tricord_proxy_engine::plan::virtual_label::CLUSTER_LABEL;
 use tricord_sql::functions::JSON_AS_TEXT;
 use tricord_sql::ipc::record_batch;
 

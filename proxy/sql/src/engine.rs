@@ -13,11 +13,11 @@ use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
 use tokio_util::task::AbortOnDropHandle;
 use tricord_agent_control::ControlPlane;
+use tricord_engine::resources::QueryResources;
+use tricord_engine::sql::{admit, within_deadline};
+use tricord_engine::{Engine, Error as EngineError, QueryContext};
 use tricord_fragment::sql::SerializedPlan;
 use tricord_model::allocation;
-use tricord_proxy_engine::resources::QueryResources;
-use tricord_proxy_engine::sql::{admit, within_deadline};
-use tricord_proxy_engine::{Engine, Error as EngineError, QueryContext};
 
 use crate::error::SqlError;
 use crate::query::{QueryDescription, SqlQuery};

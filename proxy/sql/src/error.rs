@@ -1,7 +1,7 @@
 //! The errors of SQL queries.
 
 use datafusion::error::DataFusionError;
-use tricord_proxy_engine::Error as EngineError;
+use tricord_engine::Error as EngineError;
 use tricord_runtime::QueryMemoryError;
 use tricord_sql::pipeline::error_message;
 

@@ -20,7 +20,7 @@ use parquet::basic::Compression;
 use parquet::errors::ParquetError;
 use parquet::file::reader::{ChunkReader, Length, SerializedPageReader};
 use tricord_correlation::tags::{MAX_UPLOAD_BYTES, UploadCells, check_dimensions};
-use tricord_proxy_engine::Error;
+use tricord_engine::Error;
 
 /// Maximum total size of the decompressed pages, and separately of the cells' text.
 const MAX_EXPANDED_BYTES: u64 = MAX_UPLOAD_BYTES as u64;

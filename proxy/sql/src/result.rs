@@ -8,9 +8,9 @@ use datafusion::arrow::array::RecordBatch;
 use datafusion::arrow::datatypes::SchemaRef;
 use tokio::sync::mpsc::Receiver;
 use tokio_util::task::AbortOnDropHandle;
+use tricord_engine::Error as EngineError;
+use tricord_engine::sql::within_deadline;
 use tricord_model::allocation;
-use tricord_proxy_engine::Error as EngineError;
-use tricord_proxy_engine::sql::within_deadline;
 use tricord_runtime::{QueryGuard, QueryMemory};
 
 use crate::error::SqlError;

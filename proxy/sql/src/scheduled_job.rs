@@ -11,9 +11,9 @@ use std::sync::Arc;
 use bytes::Bytes;
 use datafusion::arrow::util::display::array_value_to_string;
 use datafusion::scalar::ScalarValue;
+use tricord_engine::Error;
+use tricord_engine::scheduled_jobs::{JOURNAL_RETENTION_MS, JobStore, MAX_PAYLOAD_BYTES, PeriodResult};
 use tricord_model::{ByteSize, Labels, Sample};
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::scheduled_jobs::{JOURNAL_RETENTION_MS, JobStore, MAX_PAYLOAD_BYTES, PeriodResult};
 use tricord_runtime::now_ms;
 use tricord_sql::schema::{NANOS_PER_MS, TIME_ZONE};
 

@@ -10,11 +10,11 @@ use tokio_util::task::AbortOnDropHandle;
 use tracing::{Instrument, Span};
 use tricord_agent_control::{ControlPlane, CountSource};
 use tricord_correlation::Period;
+use tricord_engine::scatter::{CallReport, MissingShard};
+use tricord_engine::traceql::SAMPLING_NOTICE;
+use tricord_engine::{Engine, Error as EngineError, QueryContext};
 use tricord_fragment::FragmentStats;
 use tricord_model::downsampling::{RESOLUTION_NOTICE, format_interval};
-use tricord_proxy_engine::scatter::{CallReport, MissingShard};
-use tricord_proxy_engine::traceql::SAMPLING_NOTICE;
-use tricord_proxy_engine::{Engine, Error as EngineError, QueryContext};
 use tricord_runtime::MeteredFuture;
 use tricord_sql::schema::NANOS_PER_MS;
 

@@ -1,8 +1,8 @@
 //! `GET /api/v1/traces/{id}/analysis`: summarizes a trace so that users do not have to inspect every span.
 
 use tricord_api::types::trace_analysis::{TraceAnalysisParams, TraceAnalysisView};
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::resources::QueryResources;
+use tricord_engine::Error;
+use tricord_engine::resources::QueryResources;
 use tricord_trace_analysis::analysis::{
     BYTES_PER_SPAN, ListLimit, MAX_INLINE_SPANS, TraceAnalyzer, summarize_calls, summarize_trace,
 };

@@ -6,10 +6,10 @@ use axum::http::request::Parts;
 use axum::http::{HeaderMap, Method};
 use axum::response::Response;
 use tricord_auth::{Route, RouteOption, audit_detail};
+use tricord_engine::{Error, QueryWarnings, TenantSet};
 use tricord_federation::CLUSTERS_HEADER;
 use tricord_metadata_client::Precondition;
 use tricord_model::Tenant;
-use tricord_proxy_engine::{Error, QueryWarnings, TenantSet};
 use tricord_runtime::now_ms;
 
 use super::form::FormEncoding;

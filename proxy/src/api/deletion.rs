@@ -4,10 +4,10 @@ use std::ops::Range;
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use tricord_engine::{Error, delete};
 use tricord_logql::ast::Expr;
 use tricord_logql::certain;
 use tricord_model::{DeletionSpec, Tenant};
-use tricord_proxy_engine::{Error, delete};
 
 use super::params::RequestParams;
 use super::reply::set_warning_headers;

@@ -5,8 +5,8 @@ use tricord_api::parameters::Parameters;
 use tricord_api::time::TimeParam;
 use tricord_api::types::erasure::{ErasureParams, ErasureReport, ErasureStatus};
 use tricord_auth::audit_detail;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::erasure::{self, TraceSelection};
+use tricord_engine::Error;
+use tricord_engine::erasure::{self, TraceSelection};
 use tricord_traceql::ast::Body;
 
 use super::deletion::{TimeUnits, reject_ambiguous_times};

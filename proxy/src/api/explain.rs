@@ -4,11 +4,11 @@ use axum::http::header;
 use axum::response::{IntoResponse, Response};
 use serde::Serialize;
 use serde_json::{Value, json};
+use tricord_engine::Error;
+use tricord_engine::execution_stats::ExecutionStats;
+use tricord_engine::plan::tree::PlanStep;
+use tricord_engine::scatter::{CallReport, MissingShard};
 use tricord_fragment::{ColdReadStats, FragmentStats};
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::execution_stats::ExecutionStats;
-use tricord_proxy_engine::plan::tree::PlanStep;
-use tricord_proxy_engine::scatter::{CallReport, MissingShard};
 
 use super::context::RequestContext;
 use super::reply::set_missing_shard_headers;

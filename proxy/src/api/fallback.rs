@@ -2,7 +2,7 @@
 
 use axum::extract::OriginalUri;
 use axum::response::Response;
-use tricord_proxy_engine::Error;
+use tricord_engine::Error;
 
 use super::reply::error_response;
 use super::{jaeger, loki, tempo};

@@ -10,14 +10,14 @@ use tricord_agent_control::{CountSource, find_scanned_counts, reads_span_metrics
 use tricord_api::types::admin::{FederationMember, FederationStatus};
 use tricord_api::{BindEndpoint, routes};
 use tricord_correlation::Period;
+use tricord_engine::federation::{Member, MemberResponse};
+use tricord_engine::plan::virtual_label::CLUSTER_LABEL;
+use tricord_engine::{Error, member_query, promql};
 use tricord_federation::protocol::{CONTENT_TYPE, SHARD_STRIDE_PARAMETER, encode_response};
 use tricord_fragment::sql::SqlRows;
 use tricord_fragment::{Fragment, FragmentBody, Partial, PartialBody};
 use tricord_model::time_units::NANOS_PER_MS;
 use tricord_promql::parser::parse;
-use tricord_proxy_engine::federation::{Member, MemberResponse};
-use tricord_proxy_engine::plan::virtual_label::CLUSTER_LABEL;
-use tricord_proxy_engine::{Error, member_query, promql};
 
 use super::context::{RequestContext, read_tenants};
 use super::reply::ErrorReply;

@@ -11,9 +11,9 @@ use serde_json::value::RawValue;
 use tricord_api::BindEndpoint;
 use tricord_api::routes::dashboards as routes;
 use tricord_auth::{ClientName, audit_detail};
+use tricord_engine::Error;
 use tricord_model::text::truncate_chars;
 use tricord_model::{Tenant, format_timestamp};
-use tricord_proxy_engine::Error;
 use tricord_runtime::now_ms;
 
 use super::context::read_tenants;

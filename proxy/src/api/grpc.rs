@@ -24,8 +24,8 @@ use tonic::server::NamedService;
 use tonic::{Code, Status};
 use tower::Service;
 use tracing::Instrument;
-use tricord_proxy_engine::scatter::MissingShard;
-use tricord_proxy_engine::{Error, ErrorKind, QueryWarnings, TenantSet};
+use tricord_engine::scatter::MissingShard;
+use tricord_engine::{Error, ErrorKind, QueryWarnings, TenantSet};
 
 use super::context::{RequestContext, read_tenants};
 use super::fallback::not_found_response;

@@ -19,7 +19,7 @@ mod volume;
 use axum::Router;
 use axum::response::{IntoResponse, Response};
 use tricord_api::{BindEndpoint, routes};
-use tricord_proxy_engine::Error;
+use tricord_engine::Error;
 
 use super::boxed_handler::{boxed, boxed_with_path};
 use super::context::RequestContext;

@@ -11,9 +11,9 @@ use prost::Message;
 use prost::encoding::{encode_varint, encoded_len_varint};
 use serde::Serialize;
 use serde_json::Value;
+use tricord_engine::Error;
+use tricord_engine::traceql::decode;
 use tricord_model::protobuf::messages;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::traceql::decode;
 use tricord_traceql::spans::SERVICE_NAME;
 
 use super::traces::MISSING_SERVICE_NAME;

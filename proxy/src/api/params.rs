@@ -2,7 +2,7 @@
 
 use percent_encoding::percent_decode;
 use tricord_api::time::{parse_duration, parse_time};
-use tricord_proxy_engine::Error;
+use tricord_engine::Error;
 
 /// The name-value pairs of a request. Pairs from the form body precede pairs from the query string.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -1,9 +1,9 @@
 //! `POST /api/v1/traces/pin`: protects the traces that match a query from being dropped by sampling rules.
 
 use tricord_api::types::admin::PinParams;
+use tricord_engine::Error;
+use tricord_engine::delete::delete;
 use tricord_model::DeletionSpec;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::delete::delete;
 use tricord_runtime::now_ms;
 use tricord_traceql::ast::Body;
 

@@ -4,10 +4,10 @@
 use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use tricord_api::ApiError;
+use tricord_engine::Error;
+use tricord_engine::resources::QueryResources;
+use tricord_engine::scatter::{MissingShard, describe_missing, format_shard_ranges};
 use tricord_promql::value::Annotations;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::resources::QueryResources;
-use tricord_proxy_engine::scatter::{MissingShard, describe_missing, format_shard_ranges};
 
 use crate::http_status::HttpStatus;
 use crate::render::SuccessEnvelope;
@@ -219,8 +219,8 @@ impl IntoResponse for ErrorReply {
 
 #[cfg(test)]
 mod tests {
+    use tricord_engine::scatter::MissingReason;
     use tricord_model::ShardId;
-    use tricord_proxy_engine::scatter::MissingReason;
 
     use super::*;
 

@@ -2,8 +2,8 @@
 
 use axum::http::{HeaderValue, header};
 use axum::response::{IntoResponse, Response};
-use tricord_proxy_engine::resources::QueryResources;
-use tricord_proxy_engine::scatter::{MissingReason, MissingShard, describe_missing};
+use tricord_engine::resources::QueryResources;
+use tricord_engine::scatter::{MissingReason, MissingShard, describe_missing};
 
 use super::reply::{
     error_response, set_missing_shard_headers, set_omitted_spans_header, set_warning_headers,

@@ -9,8 +9,8 @@ use axum::{Json, Router};
 use serde_json::{Value, json};
 use tricord_api::types::agents::{AgentIdentity, SamplingRates};
 use tricord_api::{BindEndpoint, routes};
+use tricord_engine::Error;
 use tricord_model::Tenant;
-use tricord_proxy_engine::Error;
 
 use self::pb::sampling_manager_server::{SamplingManager, SamplingManagerServer};
 use super::context::read_tenants;

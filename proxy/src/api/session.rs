@@ -4,9 +4,9 @@ use std::time::{Duration, Instant};
 
 use tricord_agent_control::CountSource;
 use tricord_correlation::Period;
-use tricord_proxy_engine::logql::LogQueryExecutor;
-use tricord_proxy_engine::traceql::TraceQueryExecutor;
-use tricord_proxy_engine::{Error, QueryContext};
+use tricord_engine::logql::LogQueryExecutor;
+use tricord_engine::traceql::TraceQueryExecutor;
+use tricord_engine::{Error, QueryContext};
 
 use super::context::{RequestContext, read_clusters};
 use super::reply::JsonReply;

@@ -8,7 +8,7 @@ use axum::http::request::Parts;
 use tricord_api::routes;
 use tricord_auth::RouteAccess;
 use tricord_correlation::snapshots;
-use tricord_proxy_engine::{Error, TenantSet};
+use tricord_engine::{Error, TenantSet};
 
 use super::params::RequestParams;
 use crate::state::Proxy;

@@ -10,7 +10,7 @@ use prometheus_client::metrics::counter::Counter;
 use serde_json::json;
 use tricord_api::{BindEndpoint, routes};
 use tricord_cluster_status::targets::{TargetFilter, TargetReport};
-use tricord_proxy_engine::Error;
+use tricord_engine::Error;
 use tricord_runtime::FairScheduler;
 
 use super::context::RequestContext;

@@ -22,7 +22,7 @@ use axum::Router;
 use axum::response::{IntoResponse, Response};
 use serde_json::json;
 use tricord_api::{BindEndpoint, routes};
-use tricord_proxy_engine::Error;
+use tricord_engine::Error;
 
 use super::boxed_handler::{boxed, boxed_with_path};
 use super::context::RequestContext;

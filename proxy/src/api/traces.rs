@@ -3,9 +3,9 @@
 mod lookup;
 
 use tricord_correlation::correlate::TraceReference;
+use tricord_engine::Error;
 use tricord_fragment::trace::SpanField;
 use tricord_model::TraceId;
-use tricord_proxy_engine::Error;
 use tricord_traceql::spans::SERVICE_NAME;
 
 pub(super) use lookup::{TraceLookup, load_trace, load_trace_with_memory};

@@ -13,8 +13,8 @@ use serde::Serialize;
 use tricord_api::parameters::{InvalidParameter, Parameters};
 use tricord_api::{BindEndpoint, Endpoint};
 use tricord_auth::ClientName;
+use tricord_engine::Error;
 use tricord_metadata_client::Precondition;
-use tricord_proxy_engine::Error;
 
 use super::context::{RequestContext, header_text};
 use super::params::decode_pairs;

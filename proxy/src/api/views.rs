@@ -5,9 +5,9 @@ use axum::body::Body;
 use serde::{Deserialize, Serialize};
 use tricord_api::routes::dashboards as routes;
 use tricord_api::types::views::{SavedView, SavedViewList, ViewDefinition};
+use tricord_engine::Error;
 use tricord_metadata_client::namespaces::{Namespace, VIEWS};
 use tricord_metadata_client::{ObjectCollection, Precondition, StoredObject};
-use tricord_proxy_engine::Error;
 
 use super::request_body::read_request_body;
 use super::typed_handler::{ApiCall, ApiResult, BindTyped, TypedReply};

@@ -4,8 +4,8 @@ use indexmap::IndexMap;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::value::{RawValue, to_raw_value};
+use tricord_engine::Error;
 use tricord_model::Labels;
-use tricord_proxy_engine::Error;
 
 const MAX_UID_BYTES: usize = 128;
 const MAX_TITLE_BYTES: usize = 1_024;

@@ -3,9 +3,9 @@
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD as BASE64;
 use serde::{Deserialize, Serialize};
+use tricord_engine::Error;
 use tricord_metadata_client::StoredObject;
 use tricord_metadata_client::namespaces::{DASHBOARDS, Namespace};
-use tricord_proxy_engine::Error;
 
 use super::document::DashboardDocument;
 

@@ -1,8 +1,8 @@
 //! The remote read protobuf messages, and conversions between them and Tricord's types.
 
+use tricord_engine::Error;
 use tricord_fragment::LabelQuery;
 use tricord_model::{BucketSpan, FloatHistogram, Labels, MatchOp, Matcher};
-use tricord_proxy_engine::Error;
 
 /// The messages that prost generates from `proto/`.
 #[allow(missing_docs, unreachable_pub, dead_code, clippy::all, clippy::pedantic)]

@@ -8,11 +8,11 @@ mod subplans;
 use std::fmt::Write as _;
 
 use tricord_cluster_status::format_count;
+use tricord_engine::plan::tree::{ExecutionSite, PlanStep};
+use tricord_engine::promql::{JoinStrategy, QueryResult, QueryTimings, SubplanReport};
+use tricord_engine::scatter::CallReport;
 use tricord_fragment::{ColdReadStats, FragmentStats};
 use tricord_model::format_timestamp;
-use tricord_proxy_engine::plan::tree::{ExecutionSite, PlanStep};
-use tricord_proxy_engine::promql::{JoinStrategy, QueryResult, QueryTimings, SubplanReport};
-use tricord_proxy_engine::scatter::CallReport;
 
 pub use subplans::{SubplanExplainOutput, render_subplans};
 
@@ -192,8 +192,8 @@ fn format_bytes(bytes: u64, suffix: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use tricord_engine::plan::tree::SampleRead;
     use tricord_fragment::LabelQuery;
-    use tricord_proxy_engine::plan::tree::SampleRead;
 
     use super::*;
 

@@ -13,6 +13,7 @@ use futures::StreamExt;
 use parking_lot::Mutex;
 use serde_json::Value;
 use tower::ServiceExt;
+use tricord_engine::EngineMetrics;
 use tricord_fragment::trace::TraceSummary;
 use tricord_fragment::{
     CardinalityStats, Fragment, FragmentBody, FragmentStats, LabelQuery, Partial, PartialBody,
@@ -27,7 +28,6 @@ use tricord_promql::eval::{
 };
 use tricord_promql::parser::{ParserOptions, parse};
 use tricord_promql::storage::{SelectRequest, Storage, StorageError};
-use tricord_proxy_engine::EngineMetrics;
 use tricord_routing::{NodeInfo, NodeRole, ShardConfig, ShardMap, series_shard};
 use tricord_runtime::MemoryBudget;
 use tricord_wire::proto::datanode as pb;

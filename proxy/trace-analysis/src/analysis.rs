@@ -27,8 +27,8 @@ mod summary;
 mod tests;
 mod tree;
 
+use tricord_engine::Error;
 use tricord_model::SpanRecord;
-use tricord_proxy_engine::Error;
 use tricord_traceql::value::Kind;
 
 use clock_skew::ClockOffsets;

@@ -11,11 +11,11 @@ mod shared_ids;
 mod tests;
 
 use foldhash::HashSet;
+use tricord_engine::Error;
+use tricord_engine::resources::QueryResources;
+use tricord_engine::traceql::LoadedTrace;
 use tricord_model::span_edit::SpanEdit;
 use tricord_model::{SpanRecord, protobuf};
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::resources::QueryResources;
-use tricord_proxy_engine::traceql::LoadedTrace;
 use tricord_runtime::{MemoryBudget, blocking_when};
 
 use crate::analysis::MAX_INLINE_SPANS;

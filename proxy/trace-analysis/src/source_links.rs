@@ -16,8 +16,8 @@ use std::borrow::Cow;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tricord_api::types::source_links::SourceLink;
+use tricord_engine::Error;
 use tricord_model::{Tenant, protobuf};
-use tricord_proxy_engine::Error;
 
 use frame::StackFrame;
 use repository::LinkTemplate;

@@ -1,8 +1,8 @@
 //! The identity of the process that produced a span.
 
 use tricord_api::types::correlation::ServiceId;
+use tricord_engine::catalog::{ResourceIdentity, resolve_attributes};
 use tricord_model::{Labels, Signal, SpanRecord, identity_names, protobuf};
-use tricord_proxy_engine::catalog::{ResourceIdentity, resolve_attributes};
 
 /// The field number of `attributes` in an OTLP resource.
 const RESOURCE_ATTRIBUTES: u32 = 1;

@@ -13,10 +13,10 @@ use tricord_correlation::alerts::{
 };
 use tricord_correlation::causes::{AnalysisHints, CausesRequest, find_causes};
 use tricord_correlation::{CorrelationSession, EntityDefinitions, Period, changes};
+use tricord_engine::Engine;
+use tricord_engine::scatter::describe_missing;
 use tricord_incidents::incidents::{self, Incident};
 use tricord_model::{Labels, Tenant};
-use tricord_proxy_engine::Engine;
-use tricord_proxy_engine::scatter::describe_missing;
 use tricord_ruler::{
     AlertIdentity, BackendError, BlamedEntity, CallEdge, CorrelationBackend, ErrorLogs, RankedCause,
     ResolvedService, ServiceCandidate, ServiceCatalog, ServiceChange, ServiceHints, ServiceId,

@@ -6,16 +6,16 @@ use std::sync::Arc;
 
 use tricord_correlation::Period;
 use tricord_correlation::snapshots::{self, SnapshotQuota, SnapshotRequest, SnapshotState};
+use tricord_engine::logql::LogQueryExecutor;
+use tricord_engine::plan::logql::{LogRange, build_lines_query};
+use tricord_engine::write::{LogRecord, write_logs};
+use tricord_engine::{Engine, Error as EngineError, TenantSet};
 use tricord_logql::ast::Expr;
 use tricord_model::time_units::NANOS_PER_MS;
 use tricord_model::{Labels, Tenant};
 use tricord_notifications::{
     Error, HISTORY_LABEL, HistoryLine, IncidentContext, NotificationBackend, NotifiedAlert,
 };
-use tricord_proxy_engine::logql::LogQueryExecutor;
-use tricord_proxy_engine::plan::logql::{LogRange, build_lines_query};
-use tricord_proxy_engine::write::{LogRecord, write_logs};
-use tricord_proxy_engine::{Engine, Error as EngineError, TenantSet};
 use tricord_ruler::{IncidentLookup, ServiceId};
 
 /// The suffixes of the names that are tried for one snapshot. A copy that was interrupted by a crash keeps its

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use tricord_agent_control::{ControlPlane, reads_span_metrics};
+use tricord_engine::federation::SkippedMemberPolicy;
+use tricord_engine::{Engine, Error, deletion_log, promql, rules};
 use tricord_model::{DeletionSpec, DeletionTarget, RecordedDeletion, Tenant};
 use tricord_promql::value::EvalGrid;
-use tricord_proxy_engine::federation::SkippedMemberPolicy;
-use tricord_proxy_engine::{Engine, Error, deletion_log, promql, rules};
 use tricord_ruler::{BackendError, QueryBackend, QueryOutput, QueryScope};
 use tricord_rules::{QueryLanguage, RuleExpression};
 

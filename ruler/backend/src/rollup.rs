@@ -10,17 +10,17 @@ mod late_samples;
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use tricord_engine::Error;
+use tricord_engine::catalog::CatalogQuery;
+use tricord_engine::promql::{QueryRequest, execute};
+use tricord_engine::scheduled_jobs::{JOURNAL_RETENTION_MS, JobStore, MAX_PAYLOAD_BYTES, PeriodResult};
+use tricord_engine::series_reader::{SeriesReader, resolve_series_tags};
+use tricord_engine::tags::TAG_NOTICES;
 use tricord_fragment::LabelQuery;
 use tricord_model::downsampling::READ_MARGIN_MS;
 use tricord_model::{Batch, Labels, Matcher, Sample, SeriesBatch};
 use tricord_promql::parser::{ParserOptions, parse};
 use tricord_promql::value::EvalGrid;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::catalog::CatalogQuery;
-use tricord_proxy_engine::promql::{QueryRequest, execute};
-use tricord_proxy_engine::scheduled_jobs::{JOURNAL_RETENTION_MS, JobStore, MAX_PAYLOAD_BYTES, PeriodResult};
-use tricord_proxy_engine::series_reader::{SeriesReader, resolve_series_tags};
-use tricord_proxy_engine::tags::TAG_NOTICES;
 use tricord_ruler::PeriodOutput;
 use tricord_rules::{
     GapSearch, LOST_TAGS_NOTICE, Rollup, RollupAggregator, RollupQuery, RollupResult, ScheduledRule,

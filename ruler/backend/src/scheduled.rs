@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use tricord_cluster_status::ClusterView;
+use tricord_engine::Engine;
+use tricord_engine::scheduled_jobs::{self, JobStore};
 use tricord_model::Tenant;
-use tricord_proxy_engine::Engine;
-use tricord_proxy_engine::scheduled_jobs::{self, JobStore};
 use tricord_ruler::{PeriodOutput, ScheduledBackend};
 use tricord_rules::{ScheduledRule, ScheduledTask};
 

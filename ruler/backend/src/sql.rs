@@ -5,9 +5,9 @@ use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::Context;
+use tricord_engine::scheduled_jobs::JobStore;
 use tricord_model::{ByteSize, Tenant};
 use tricord_object_storage::StorageLocation;
-use tricord_proxy_engine::scheduled_jobs::JobStore;
 use tricord_proxy_sql::{ScheduledJob, SqlEngine};
 use tricord_ruler::{Config, PeriodOutput};
 use tricord_rules::{ScheduledRule, SqlSink};

@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Result, ensure};
 use tricord_cli::stderr;
+use tricord_engine::erasure::MAX_FOUND_TRACES;
+use tricord_engine::{Engine, Error, deletion_log};
 use tricord_incidents::deletion;
 use tricord_metadata_client::ClusterHandle;
 use tricord_model::{DeletionSpec, DeletionTarget, HumanDuration, RecordedDeletion, Tenant, TraceId};
-use tricord_proxy_engine::erasure::MAX_FOUND_TRACES;
-use tricord_proxy_engine::{Engine, Error, deletion_log};
 use tricord_runtime::{MemoryBudget, Metrics};
 use tricord_wire::proto::datanode::FlushRequest;
 

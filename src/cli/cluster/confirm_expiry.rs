@@ -3,8 +3,8 @@
 use anyhow::Result;
 use clap::Args;
 use tricord_cli::table;
+use tricord_engine::expiry;
 use tricord_metadata_client::ClusterHandle;
-use tricord_proxy_engine::expiry;
 
 use crate::cli::TimeoutArguments;
 

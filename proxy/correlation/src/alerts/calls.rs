@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 
 use futures::future::try_join;
+use tricord_engine::Error;
 use tricord_model::Labels;
-use tricord_proxy_engine::Error;
 
 use super::hints::instant_grid;
 use crate::resource::ServiceId;

@@ -6,14 +6,14 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use futures::future::join5;
+use tricord_engine::Error;
+use tricord_engine::catalog::ResourceIdentity;
+use tricord_engine::tags::table::TagTable;
 use tricord_fragment::trace::TraceSummary;
 use tricord_model::logs::level::ERROR_LEVELS;
 use tricord_model::text::quote;
 use tricord_model::{Labels, TraceId, escape_regexp, protobuf};
 use tricord_promql::value::EvalGrid;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::catalog::ResourceIdentity;
-use tricord_proxy_engine::tags::table::TagTable;
 
 use crate::period::{MINUTE_MS, Period};
 use crate::resource::{ServiceId, ServiceSelectors, any_of};

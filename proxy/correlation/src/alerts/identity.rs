@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tricord_model::{Labels, Signal, TARGET_INFO};
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::catalog::{
+use tricord_engine::Error;
+use tricord_engine::catalog::{
     CatalogEntry, ResourceIdentity, add_label_aliases, find_resources, resolve_labels,
 };
+use tricord_model::{Labels, Signal, TARGET_INFO};
 
 use crate::period::Period;
 use crate::resource::ServiceId;

@@ -5,9 +5,9 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use tricord_api::types::causes::{CauseEvidence, EvidenceKind};
+use tricord_engine::Error;
 use tricord_model::TraceId;
 use tricord_model::text::quote;
-use tricord_proxy_engine::Error;
 
 use super::finding::Finding;
 use super::loader::load_sample;

@@ -8,10 +8,10 @@ use std::collections::{BTreeSet, HashMap};
 use futures::future::try_join;
 use futures::{StreamExt, TryStreamExt, stream};
 use tricord_api::types::causes::{CauseEvidence, EvidenceKind};
+use tricord_engine::Error;
+use tricord_engine::catalog::{CatalogEntry, build_selectors};
 use tricord_model::{Matcher, Signal};
 use tricord_profile::{FunctionTotals, MergedProfile};
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::catalog::{CatalogEntry, build_selectors};
 
 use super::finding::Finding;
 use super::periods::AnalysisPeriods;

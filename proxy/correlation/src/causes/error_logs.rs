@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use tricord_api::types::causes::{CauseEvidence, EvidenceKind};
-use tricord_proxy_engine::Error;
+use tricord_engine::Error;
 
 use super::deviation::{Deviation, DeviationCourse};
 use super::failure_text::describe_example;

@@ -5,8 +5,8 @@ use std::sync::Arc;
 
 use tricord_api::types::causes::{CauseEvidence, EvidenceKind};
 use tricord_api::types::entities::{EntityId, EntityKind};
+use tricord_engine::Error;
 use tricord_model::{Signal, agreed_value, is_compatible};
-use tricord_proxy_engine::Error;
 
 use super::finding::Finding;
 use super::periods::AnalysisPeriods;

@@ -1,8 +1,8 @@
 //! Builds the queries that show a symptom. A count in a description comes from running its query.
 
 use tricord_api::types::causes::{CauseEvidence, EvidenceKind};
+use tricord_engine::Error;
 use tricord_model::duration_buckets::midpoint_ns;
-use tricord_proxy_engine::Error;
 
 use super::graph::CallGraph;
 use super::slowness::SlowThreshold;

@@ -6,8 +6,8 @@ use futures::future::try_join_all;
 use tricord_api::types::causes::{CausesReport, CausesVerdict, SampledPeriod};
 use tricord_api::types::changes::Change;
 use tricord_api::types::entities::{EntityId, EntityKind};
+use tricord_engine::Error;
 use tricord_model::{Signal, TraceId, format_timestamp, is_compatible};
-use tricord_proxy_engine::Error;
 
 use super::finding::Finding;
 use super::graph::{EndpointNode, Totals};

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use futures::{StreamExt, TryStreamExt, stream};
+use tricord_engine::Error;
+use tricord_engine::resources::QueryResources;
 use tricord_fragment::log::LogLines;
 use tricord_model::TraceId;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::resources::QueryResources;
 use tricord_trace_analysis::analysis::{self, TraceAnalyzer, TraceProfile};
 
 use super::sample::{SampledTrace, TraceSample};

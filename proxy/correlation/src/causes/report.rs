@@ -6,8 +6,8 @@ use tricord_api::types::causes::{
 };
 use tricord_api::types::changes::Change;
 use tricord_api::types::entities::{EntityId, EntityKind};
+use tricord_engine::Error;
 use tricord_model::format_timestamp;
-use tricord_proxy_engine::Error;
 
 use super::SILENCE_SYMPTOM;
 use super::confidence::AlternativeCause;

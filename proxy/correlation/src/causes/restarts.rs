@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tricord_api::types::causes::{CauseEvidence, EvidenceKind};
 use tricord_api::types::entities::MetricRole;
+use tricord_engine::catalog::CatalogEntry;
 use tricord_model::is_compatible;
-use tricord_proxy_engine::catalog::CatalogEntry;
 
 use super::finding::Finding;
 use super::periods::AnalysisPeriods;

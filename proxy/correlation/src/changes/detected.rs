@@ -6,9 +6,9 @@
 use std::collections::BTreeMap;
 
 use tricord_api::types::changes::{Change, ChangeEvidence, ChangeSource, DEPLOYMENT, ROLLBACK};
+use tricord_engine::catalog::{CatalogEntry, resolve_labels};
 use tricord_model::text::quote;
 use tricord_model::{METRIC_NAME, Signal};
-use tricord_proxy_engine::catalog::{CatalogEntry, resolve_labels};
 
 use crate::QueryLanguage;
 use crate::period::{MINUTE_MS, Period};

@@ -7,9 +7,9 @@
 use std::collections::BTreeMap;
 
 use tricord_api::types::changes::{Change, ChangeEvidence, ChangeSource, DEPLOYMENT};
+use tricord_engine::Error;
 use tricord_logql::metric::MetricSeries;
 use tricord_model::text::quote;
-use tricord_proxy_engine::Error;
 
 use crate::QueryLanguage;
 use crate::period::{MINUTE_MS, Period};

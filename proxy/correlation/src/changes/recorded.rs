@@ -2,12 +2,12 @@
 //! service's labels and `tricord_event="change"`. The line is the description.
 
 use tricord_api::types::changes::{Change, ChangeEvidence, ChangeSource, DEPLOYMENT};
+use tricord_engine::Error;
+use tricord_engine::write::LogRecord;
 use tricord_fragment::log::LineLabels;
 use tricord_model::Labels;
 use tricord_model::logs::DETECTED_LEVEL;
 use tricord_model::text::quote;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::write::LogRecord;
 
 use crate::QueryLanguage;
 use crate::period::{MINUTE_MS, NANOS_PER_MS, Period};

@@ -1,9 +1,9 @@
 //! Deployments that Kubernetes events report. They include rollouts that change no version, such as of a setting.
 
 use tricord_api::types::changes::{Change, ChangeEvidence, ChangeSource, DEPLOYMENT};
+use tricord_engine::Error;
+use tricord_engine::catalog::CatalogEntry;
 use tricord_model::Signal;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::catalog::CatalogEntry;
 
 use crate::QueryLanguage;
 use crate::cluster_events::{WorkloadIndex, events_query, read_events};

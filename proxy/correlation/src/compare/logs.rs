@@ -8,11 +8,11 @@ mod filters;
 
 use std::collections::BTreeSet;
 
+use tricord_engine::Error;
 use tricord_logql::ast::{Expr, LogExpr, Stage};
 use tricord_logql::metric::MetricSeries;
 use tricord_model::text::quote;
 use tricord_model::{MatchOp, Matcher};
-use tricord_proxy_engine::Error;
 use tricord_traceql::value::Value;
 
 use super::counts::{AttributeCounts, ValueCounts, is_nearly_unique};

@@ -1,6 +1,6 @@
 //! The operations that a comparison needs from either signal.
 
-use tricord_proxy_engine::Error;
+use tricord_engine::Error;
 
 use super::counts::{AttributeCounts, ValueCounts};
 use super::logs::{self, LogSource};

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use tricord_engine::Error;
 use tricord_model::text::quote;
-use tricord_proxy_engine::Error;
 use tricord_traceql::ast::{Attribute, Body, Expr, Intrinsic, Op, Scope, Spans, Stage};
 use tricord_traceql::metric::PartialSeries;
 use tricord_traceql::referenced_attributes::stage_attributes;

@@ -3,10 +3,10 @@
 
 use std::collections::HashMap;
 
+use tricord_engine::Error;
+use tricord_engine::catalog::{format_span_condition, resolve_labels};
 use tricord_model::captures::is_capture_resource;
 use tricord_model::{Matcher, Signal, SpanRecord, TraceId, protobuf};
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::catalog::{format_span_condition, resolve_labels};
 
 use crate::period::Period;
 use crate::resource::{ServiceId, resource_labels};

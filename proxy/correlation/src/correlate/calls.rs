@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use tricord_api::types::correlate::Relation;
+use tricord_engine::Error;
+use tricord_engine::catalog::build_selectors;
 use tricord_model::Signal;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::catalog::build_selectors;
 
 use super::call_sample::sample_calls;
 use super::scope::EnvironmentScope;

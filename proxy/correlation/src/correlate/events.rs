@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 
 use tricord_api::types::changes::Change;
 use tricord_api::types::correlate::{RelatedAlert, RelatedChange, Relation};
+use tricord_engine::Error;
+use tricord_engine::catalog::{CatalogEntry, ResourceIdentity, find_resources};
 use tricord_model::Labels;
 use tricord_promql::value::EvalGrid;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::catalog::{CatalogEntry, ResourceIdentity, find_resources};
 
 use super::calls::CallGraph;
 use super::groups::ResourceGroup;

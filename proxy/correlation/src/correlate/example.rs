@@ -1,11 +1,11 @@
 //! Example metrics, log lines and spans.
 
 use tricord_api::types::correlate::{ExampleRecord, RelatedExample};
+use tricord_engine::catalog::{ResourceIdentity, resolve_labels};
 use tricord_fragment::log::{LineLabels, LogLine};
 use tricord_model::logs::DETECTED_LEVEL;
 use tricord_model::text::truncate_chars;
 use tricord_model::{Labels, Signal, SpanRecord, protobuf};
-use tricord_proxy_engine::catalog::{ResourceIdentity, resolve_labels};
 use tricord_trace_analysis::source_links::CodeLocations;
 
 use super::trace_reference::find_trace_reference;

@@ -1,11 +1,11 @@
 //! Links the functions of a profile to their source code.
 
 use tricord_api::types::source_links::{FrameLink, FrameLinks};
+use tricord_engine::Error;
+use tricord_engine::catalog::resolve_labels;
+use tricord_engine::profiles::parse_query;
 use tricord_model::{MatchOp, Signal};
 use tricord_profile::SERVICE_LABEL;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::catalog::resolve_labels;
-use tricord_proxy_engine::profiles::parse_query;
 use tricord_trace_analysis::source_links::{CodeLocations, SourceLinkOverride, SourceOrigin};
 
 use super::origin::complete_origin;

@@ -3,8 +3,8 @@
 use std::collections::BTreeSet;
 
 use tricord_api::types::correlate::Relation;
+use tricord_engine::catalog::{ResourceIdentity, build_selectors};
 use tricord_model::{Matcher, Signal, agreed_value, is_compatible};
-use tricord_proxy_engine::catalog::{ResourceIdentity, build_selectors};
 
 use super::calls::CallGraph;
 use super::scope::EnvironmentScope;

@@ -1,9 +1,9 @@
 //! The queries that find a trace ID, or an ID such as an order ID, in span attributes and log fields.
 
 use tricord_api::types::correlate::Relation;
+use tricord_engine::Error;
 use tricord_model::text::quote;
 use tricord_model::{TraceId, escape_regexp};
-use tricord_proxy_engine::Error;
 use tricord_traceql::ast::{Attribute, Scope};
 
 use super::scope::ALL_STREAMS;

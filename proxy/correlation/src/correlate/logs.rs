@@ -3,13 +3,13 @@
 use std::collections::BTreeSet;
 
 use futures::future::try_join;
+use tricord_engine::Error;
+use tricord_engine::catalog::{CatalogEntry, build_selectors, format_selector};
 use tricord_fragment::log::LogLines;
 use tricord_logql::metric::MetricSeries;
 use tricord_model::logs::DETECTED_LEVEL;
 use tricord_model::logs::level::ERROR_LEVELS;
 use tricord_model::{Matcher, Signal};
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::catalog::{CatalogEntry, build_selectors, format_selector};
 
 use super::example::Example;
 use super::groups::{ResourceGroup, select_groups};

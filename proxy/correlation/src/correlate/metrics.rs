@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use tricord_engine::Error;
+use tricord_engine::catalog::format_selector;
 use tricord_model::{Labels, Matcher, Signal};
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::catalog::format_selector;
 
 use super::example::Example;
 use super::groups::{GroupSelection, ResourceGroup, batch_equal_selections, select_groups};

@@ -2,8 +2,8 @@
 
 use futures::{StreamExt, TryStreamExt, stream};
 use tricord_api::types::correlate::{RelatedQuery, Relation};
+use tricord_engine::Error;
 use tricord_model::Signal;
-use tricord_proxy_engine::Error;
 
 use super::example::Example;
 use super::scope::EnvironmentScope;

@@ -1,9 +1,9 @@
 //! Finds the repository and revision that produced an example, and links the example to its source code.
 
 use tricord_api::types::changes::Change;
+use tricord_engine::Error;
+use tricord_engine::catalog::{CatalogEntry, ResourceIdentity};
 use tricord_model::agreed_value;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::catalog::{CatalogEntry, ResourceIdentity};
 use tricord_trace_analysis::source_links::{SourceLinkOverride, SourceOrigin};
 
 use super::example::Example;

@@ -1,8 +1,8 @@
 //! Counts related profiles, and finds the profile of the starting point's span.
 
 use tricord_api::types::correlate::Relation;
+use tricord_engine::Error;
 use tricord_model::{Matcher, Signal};
-use tricord_proxy_engine::Error;
 
 use super::groups::{ResourceGroup, select_groups};
 use super::neighbor::{Neighbor, NeighborSearch, run_all};

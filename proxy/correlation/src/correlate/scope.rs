@@ -5,11 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tricord_model::{Signal, agreed_value};
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::catalog::{
+use tricord_engine::Error;
+use tricord_engine::catalog::{
     CatalogEntry, ResourceIdentity, build_selectors, format_selector, format_span_condition,
 };
+use tricord_model::{Signal, agreed_value};
 
 use crate::resource::ServiceId;
 

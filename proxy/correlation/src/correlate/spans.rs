@@ -3,9 +3,9 @@
 use std::cmp::Reverse;
 
 use futures::future::try_join;
+use tricord_engine::Error;
+use tricord_engine::catalog::format_span_condition;
 use tricord_model::{Signal, SpanRecord, TraceId};
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::catalog::format_span_condition;
 use tricord_traceql::spans::SERVICE_NAME;
 use tricord_traceql::value::Value;
 

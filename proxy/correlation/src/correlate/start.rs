@@ -3,12 +3,12 @@
 use std::cmp::Reverse;
 
 use tricord_api::types::correlate::Relation;
-use tricord_model::agent_ids::NATIVE_TRACE_ID_ATTRIBUTE;
-use tricord_model::{Labels, Signal, SpanRecord, TraceId, protobuf};
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::catalog::{
+use tricord_engine::Error;
+use tricord_engine::catalog::{
     CatalogEntry, ResourceIdentity, add_label_aliases, find_resources, resolve_labels,
 };
+use tricord_model::agent_ids::NATIVE_TRACE_ID_ATTRIBUTE;
+use tricord_model::{Labels, Signal, SpanRecord, TraceId, protobuf};
 
 use super::example::{Example, flatten_labels, is_failed};
 use super::id_search::IdSearch;

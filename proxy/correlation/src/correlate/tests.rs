@@ -1,7 +1,7 @@
 //! Tests of the steps that need no engine.
 
+use tricord_engine::catalog::{CatalogEntry, ResourceIdentity, format_selector, resolve_labels};
 use tricord_model::{Labels, Signal, compile_search};
-use tricord_proxy_engine::catalog::{CatalogEntry, ResourceIdentity, format_selector, resolve_labels};
 
 use super::calls::CallGraph;
 use super::groups::{batch_equal_selections, build_groups, find_services, select_groups};

@@ -3,8 +3,8 @@
 use serde::{Deserialize, Deserializer};
 use tricord_api::types::entities::EntityKind;
 use tricord_api::types::inspection::{FindingKind, Severity};
+use tricord_engine::catalog::ENVIRONMENT_LABELS;
 use tricord_model::parse_duration_ms;
-use tricord_proxy_engine::catalog::ENVIRONMENT_LABELS;
 
 use super::{MetricDefinition, MetricUnit, check_query};
 use crate::period::HOUR_MS;

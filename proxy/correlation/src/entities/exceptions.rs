@@ -7,10 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures::{StreamExt, TryStreamExt, stream};
 use tricord_api::types::entities::EntityExamples;
+use tricord_engine::Error;
 use tricord_fragment::operation_stats::SpanExample;
 use tricord_model::Signal;
 use tricord_model::text::quote;
-use tricord_proxy_engine::Error;
 
 use super::table::span_examples;
 use crate::QueryLanguage;

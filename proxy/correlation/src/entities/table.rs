@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use tricord_api::types::entities::{
     Entity, EntityExamples, EntityId, EntityKind, EntityMetric, EntityRelation, RelationKind, TimeSpent,
 };
+use tricord_engine::catalog::CatalogEntry;
 use tricord_fragment::operation_stats::OperationRole;
 use tricord_model::{Signal, TraceId};
-use tricord_proxy_engine::catalog::CatalogEntry;
 
 use super::exceptions::{ExceptionGroup, span_both};
 use crate::QueryLanguage;

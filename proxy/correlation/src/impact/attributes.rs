@@ -9,8 +9,8 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use tricord_api::types::impact::{AffectedShare, AttributeImpact, ValueImpact};
+use tricord_engine::Error;
 use tricord_model::text::quote;
-use tricord_proxy_engine::Error;
 use tricord_traceql::ast::{Attribute, Scope};
 use tricord_traceql::value::Value;
 

@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tricord_engine::Error;
 use tricord_model::text::quote;
-use tricord_proxy_engine::Error;
 use tricord_traceql::value::Value;
 
 use crate::period::Period;

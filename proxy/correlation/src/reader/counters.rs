@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tricord_engine::Error;
 use tricord_model::Labels;
 use tricord_promql::value::{EvalGrid, SeriesColumn};
-use tricord_proxy_engine::Error;
 
 use super::{SystemReader, TimelineSegment};
 use crate::period::{MAX_REGULAR_INTERVAL_MS, MAX_SCRAPE_INTERVAL_MS, MINUTE_MS};

@@ -5,9 +5,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use tricord_api::types::entities::{EntityId, EntityKind};
+use tricord_engine::catalog::{CatalogEntry, ResourceIdentity, resolve_labels};
 use tricord_fragment::operation_stats::service_labels;
 use tricord_model::{Labels, METRIC_NAME, Signal, is_compatible, series_identity};
-use tricord_proxy_engine::catalog::{CatalogEntry, ResourceIdentity, resolve_labels};
 
 use crate::resource::{ResourceId, ServiceId};
 

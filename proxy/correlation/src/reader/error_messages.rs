@@ -3,8 +3,8 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use tricord_engine::Error;
 use tricord_model::text::quote;
-use tricord_proxy_engine::Error;
 
 use super::SystemReader;
 use crate::log_fields::{LogFields, level_filter};

@@ -1,9 +1,9 @@
 //! Loads the message and the code location of a failure from one span or log line.
 
+use tricord_engine::Error;
 use tricord_fragment::operation_stats::SpanExample;
 use tricord_model::text::truncate_chars;
 use tricord_model::{SpanRecord, TraceId, protobuf};
-use tricord_proxy_engine::Error;
 use tricord_trace_analysis::source_links::CodeLocations;
 
 use crate::log_fields::LogFields;

@@ -5,10 +5,10 @@ use std::sync::Arc;
 
 use futures::{StreamExt, TryStreamExt, stream};
 use tricord_api::types::entities::{EntityId, EntityKind, MetricRole};
+use tricord_engine::Error;
+use tricord_engine::catalog::ResourceIdentity;
 use tricord_model::text::{format_label, is_plain_metric, quote};
 use tricord_model::{Labels, METRIC_NAME, Signal, identity_names, is_compatible, is_identity_name};
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::catalog::ResourceIdentity;
 
 use super::directory::{is_loopback, split_address};
 use super::rare_samples::add_longer_ranges;

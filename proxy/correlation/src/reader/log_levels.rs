@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tricord_engine::Error;
+use tricord_engine::catalog::{CatalogEntry, build_selectors, format_selector, resolve_labels};
 use tricord_logql::metric::MetricSeries;
 use tricord_model::logs::DETECTED_LEVEL;
 use tricord_model::logs::level::ERROR_LEVELS;
 use tricord_model::{Labels, Signal};
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::catalog::{CatalogEntry, build_selectors, format_selector, resolve_labels};
 
 use super::{SystemReader, TimelineSegment};
 use crate::period::{NANOS_PER_MS, Period};

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet, HashSet};
 use std::sync::Arc;
 
 use tricord_api::types::entities::EntityKind;
+use tricord_engine::Error;
+use tricord_engine::catalog::CatalogEntry;
 use tricord_model::text::{format_label, quote};
 use tricord_model::{Labels, METRIC_NAME, Signal};
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::catalog::CatalogEntry;
 
 use super::health_metrics::MetricQuery;
 use super::{MetricSeries, SystemReader, host_name};

@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use tricord_api::types::entities::MetricRole;
+use tricord_engine::Error;
 use tricord_promql::ast::{Duration, Expr, ExprKind, MatrixSelector, VectorSelector};
 use tricord_promql::functions::Function;
 use tricord_promql::parser::{ParserOptions, parse};
-use tricord_proxy_engine::Error;
 
 use super::SystemReader;
 use crate::period::{MAX_SCRAPE_INTERVAL_MS, MINUTE_MS};

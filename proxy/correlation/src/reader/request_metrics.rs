@@ -6,11 +6,11 @@ use std::sync::Arc;
 use futures::future::{try_join_all, try_join3};
 use futures::{StreamExt, TryStreamExt, stream};
 use tricord_api::types::entities::{EntityId, EntityKind};
+use tricord_engine::Error;
+use tricord_engine::catalog::CatalogEntry;
 use tricord_fragment::operation_stats::{OperationOutcome, OperationRole};
 use tricord_model::{Labels, SPAN_METRICS_PREFIX, Signal, identity_names};
 use tricord_promql::value::EvalGrid;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::catalog::CatalogEntry;
 
 use super::counters::{
     CounterName, Increases, RareTargets, add_increases, find_rare_targets, list_irregular_jobs, target_labels,

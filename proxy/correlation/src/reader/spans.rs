@@ -10,13 +10,13 @@ use std::sync::Arc;
 use foldhash::{HashMap, HashMapExt};
 use futures::future::try_join_all;
 use tricord_api::types::entities::{EntityId, EntityKind};
+use tricord_engine::Error;
+use tricord_engine::operation_stats::SampledOperations;
+use tricord_engine::traceql::SAMPLING_NOTICE;
 use tricord_fragment::operation_stats::{
     Callee, OperationField, OperationKey, OperationOutcome, OperationRole, OperationStatsQuery, SpanExample,
 };
 use tricord_model::{Labels, Signal};
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::operation_stats::SampledOperations;
-use tricord_proxy_engine::traceql::SAMPLING_NOTICE;
 
 use super::directory::{is_loopback, join_address, split_address};
 use super::operation::parse_rejection;

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::try_join;
+use tricord_engine::Error;
+use tricord_engine::catalog::{CatalogEntry, resolve_labels};
 use tricord_model::{Labels, Signal};
 use tricord_promql::value::EvalGrid;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::catalog::{CatalogEntry, resolve_labels};
 
 use crate::period::Period;
 use crate::resource::ServiceId;

@@ -5,11 +5,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use tricord_engine::Error;
+use tricord_engine::catalog::CatalogEntry;
 use tricord_model::time_units::MINUTE_MS;
 use tricord_model::{Labels, Signal};
 use tricord_promql::value::EvalGrid;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::catalog::CatalogEntry;
 
 use crate::period::{Period, REPORT_INTERVAL_MS};
 use crate::resource::any_of;

@@ -5,8 +5,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use tricord_engine::catalog::CatalogEntry;
 use tricord_model::time_units::MINUTE_MS;
-use tricord_proxy_engine::catalog::CatalogEntry;
 
 use super::failed_scrapes::FailedScrapes;
 use crate::period::REPORT_INTERVAL_MS;

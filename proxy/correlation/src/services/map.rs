@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::try_join;
 use tricord_api::types::catalog::{MapEdge, MapNode, MapNodeKind, RequestStats, ServiceMap};
+use tricord_engine::Error;
 use tricord_model::Signal;
-use tricord_proxy_engine::Error;
 
 use super::edges::{DATABASE, MESSAGING_SYSTEM, VIRTUAL_NODE, query_counters, resolve_edges};
 use super::{

@@ -8,10 +8,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use tricord_api::types::entities::EntityKind;
+use tricord_engine::Error;
+use tricord_engine::catalog::CatalogEntry;
 use tricord_fragment::operation_stats::{OperationField, OperationKey, OperationRole};
 use tricord_model::Signal;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::catalog::CatalogEntry;
 
 use super::edges::{DATABASE, EdgeCalls, MESSAGING_SYSTEM, ServiceEdge, VIRTUAL_NODE};
 use crate::definitions::EntityDefinitions;

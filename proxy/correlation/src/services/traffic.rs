@@ -7,12 +7,12 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use tricord_api::types::catalog::{LatencyQuantiles, RequestStats, ServiceTraffic};
+use tricord_engine::Error;
+use tricord_engine::catalog::CatalogEntry;
 use tricord_fragment::operation_stats::{OperationOutcome, OperationStatsQuery, service_labels};
 use tricord_model::duration_buckets::{BUCKETS_PER_DOUBLING, bucket_index, midpoint_ns};
 use tricord_model::text::quote;
 use tricord_model::{Labels, Signal};
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::catalog::CatalogEntry;
 
 use crate::definitions::EntityDefinitions;
 use crate::period::Period;

@@ -1,7 +1,7 @@
 //! Catalog lookups of a correlation session.
 
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::catalog::{self, CatalogEntry, CatalogQuery, ENTRY_BYTES};
+use tricord_engine::Error;
+use tricord_engine::catalog::{self, CatalogEntry, CatalogQuery, ENTRY_BYTES};
 
 use super::CorrelationSession;
 use crate::period::Period;

@@ -1,8 +1,8 @@
 //! The range queries and the write that changes and deployment verdicts need.
 
+use tricord_engine::Error;
+use tricord_engine::write::{LogRecord, write_logs_in_context};
 use tricord_logql::metric::MetricSeries;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::write::{LogRecord, write_logs_in_context};
 use tricord_series::StepGrid;
 
 use super::CorrelationSession;

@@ -3,9 +3,9 @@
 use futures::future::BoxFuture;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tricord_engine::edit_lock::{self, Precondition};
+use tricord_engine::{Error, deletion_log, documents};
 use tricord_model::DeletionTarget;
-use tricord_proxy_engine::edit_lock::{self, Precondition};
-use tricord_proxy_engine::{Error, deletion_log, documents};
 
 use super::CorrelationSession;
 

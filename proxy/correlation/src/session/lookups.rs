@@ -1,11 +1,11 @@
 //! Lookups of a correlation session: traces, the series of a selector, and the newest profile.
 
+use tricord_engine::resources::QueryResources;
+use tricord_engine::traceql::TraceQueryExecutor;
+use tricord_engine::{Error, lookup, profiles};
 use tricord_fragment::LabelQuery;
 use tricord_model::{Labels, Matcher, SpanRecord, TraceId};
 use tricord_profile::ProfileSelector;
-use tricord_proxy_engine::resources::QueryResources;
-use tricord_proxy_engine::traceql::TraceQueryExecutor;
-use tricord_proxy_engine::{Error, lookup, profiles};
 use tricord_trace_analysis::analysis::MAX_INLINE_SPANS;
 
 use super::CorrelationSession;

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use tricord_engine::operation_stats::{SampledOperations, read_operations};
+use tricord_engine::summary_reuse::SummaryKey;
+use tricord_engine::{Error, lookup};
 use tricord_fragment::LabelQuery;
 use tricord_fragment::operation_stats::{JOIN_MARGIN_NS, OperationStatsQuery};
 use tricord_model::{METRIC_NAME, Signal};
-use tricord_proxy_engine::operation_stats::{SampledOperations, read_operations};
-use tricord_proxy_engine::summary_reuse::SummaryKey;
-use tricord_proxy_engine::{Error, lookup};
 
 use super::CorrelationSession;
 use crate::period::{NANOS_PER_MS, Period};

@@ -2,15 +2,15 @@
 //!
 //! Callers query only the profiles that the catalog lists, so a tenant without profiles runs no such query.
 
+use tricord_engine::catalog::format_selector;
+use tricord_engine::lookup::LookupResult;
+use tricord_engine::resources::QueryResources;
+use tricord_engine::{Error, profiles};
 use tricord_metadata_client::{ObjectCollection, ProfileRequest};
 use tricord_model::Matcher;
 use tricord_profile::{
     FrameDetail, MergedProfile, PROFILE_TYPE_LABEL, ProfileSelector, ProfileType, TotalPoint,
 };
-use tricord_proxy_engine::catalog::format_selector;
-use tricord_proxy_engine::lookup::LookupResult;
-use tricord_proxy_engine::resources::QueryResources;
-use tricord_proxy_engine::{Error, profiles};
 
 use super::CorrelationSession;
 use crate::period::Period;

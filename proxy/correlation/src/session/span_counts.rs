@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::operation_stats::estimate_count;
-use tricord_proxy_engine::traceql::TraceQueryExecutor;
+use tricord_engine::Error;
+use tricord_engine::operation_stats::estimate_count;
+use tricord_engine::traceql::TraceQueryExecutor;
 use tricord_traceql::metric::{Bucket, PartialSeries};
 use tricord_traceql::value::{Status, Value};
 

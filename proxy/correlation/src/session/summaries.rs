@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::summary_reuse::{self, SummaryHandle, SummaryKey};
+use tricord_engine::Error;
+use tricord_engine::summary_reuse::{self, SummaryHandle, SummaryKey};
 
 use super::{CorrelationSession, SessionOutcome};
 

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use futures::future::BoxFuture;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::catalog::{self, CatalogEntry, CatalogQuery};
-use tricord_proxy_engine::edit_lock::{self, Precondition};
-use tricord_proxy_engine::lookup::LookupResult;
-use tricord_proxy_engine::tags::table::{self, TagTable};
+use tricord_engine::Error;
+use tricord_engine::catalog::{self, CatalogEntry, CatalogQuery};
+use tricord_engine::edit_lock::{self, Precondition};
+use tricord_engine::lookup::LookupResult;
+use tricord_engine::tags::table::{self, TagTable};
 
 use super::CorrelationSession;
 

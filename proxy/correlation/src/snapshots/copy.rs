@@ -12,8 +12,8 @@ use std::collections::BTreeSet;
 
 use futures::future::join4;
 use parking_lot::Mutex;
+use tricord_engine::{Engine, Error, QueryContext};
 use tricord_model::Tenant;
-use tricord_proxy_engine::{Engine, Error, QueryContext};
 use tricord_runtime::now_ms;
 
 use super::selection::DataSelection;

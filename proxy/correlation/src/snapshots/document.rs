@@ -2,9 +2,9 @@
 
 use tricord_api::types::incidents::{INCIDENT_DOCUMENT_KIND, Incident, IncidentEventKind};
 use tricord_api::types::snapshots::{Snapshot, SnapshotState};
+use tricord_engine::delete::delete_unchecked;
+use tricord_engine::{Engine, Error, QueryContext, documents};
 use tricord_model::{DeletionSpec, Tenant};
-use tricord_proxy_engine::delete::delete_unchecked;
-use tricord_proxy_engine::{Engine, Error, QueryContext, documents};
 use tricord_runtime::now_ms;
 
 use super::{COPY_GRACE_PERIOD_MS, COPY_TIMEOUT_MS};

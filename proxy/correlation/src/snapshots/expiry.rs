@@ -4,10 +4,10 @@
 //! is deleted after the grace period. Log retention rules need no grace period here, because the live data has one.
 
 use tricord_api::types::snapshots::{Snapshot, SnapshotState};
+use tricord_engine::delete::{delete_unchecked, may_match};
+use tricord_engine::{Engine, Error};
 use tricord_logql::certain;
 use tricord_model::{DeletionSpec, Tenant};
-use tricord_proxy_engine::delete::{delete_unchecked, may_match};
-use tricord_proxy_engine::{Engine, Error};
 
 use super::document::{SnapshotStore, archive_tenant, is_automatic_before};
 

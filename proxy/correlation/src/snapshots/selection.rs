@@ -1,12 +1,12 @@
 //! Resolves the services of a snapshot to the selectors of their data in each signal.
 
+use tricord_engine::catalog::{
+    CatalogEntry, CatalogQuery, ResourceIdentity, build_selectors, format_span_condition, list_resources,
+};
+use tricord_engine::{Engine, Error};
 use tricord_model::{
     MatchOp, Matcher, SERVICE_GRAPH_PREFIX, Signal, Tenant, escape_regexp, format_timestamp, is_compatible,
 };
-use tricord_proxy_engine::catalog::{
-    CatalogEntry, CatalogQuery, ResourceIdentity, build_selectors, format_span_condition, list_resources,
-};
-use tricord_proxy_engine::{Engine, Error};
 use tricord_runtime::now_ms;
 
 use super::Snapshot;

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use tricord_proxy_engine::tags::table::{TagRow, TagTable};
+use tricord_engine::tags::table::{TagRow, TagTable};
 
 use super::columns::{ColumnRole, KEY_COLUMNS};
 use super::dates::{DAY_MS, DateOptions};

@@ -1,7 +1,7 @@
 //! Maps the header cells of a table to key fields, validity bounds and tags.
 
+use tricord_engine::tags::table::{KeyField, TagRow, TagTable};
 use tricord_model::{TAG_PREFIX, format_timestamp};
-use tricord_proxy_engine::tags::table::{KeyField, TagRow, TagTable};
 
 /// The key columns, for error messages.
 pub(super) const KEY_COLUMNS: &str = "service, namespace, environment, instance, pod, node or version";

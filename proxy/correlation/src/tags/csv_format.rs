@@ -4,7 +4,7 @@
 //! spreadsheet would evaluate or that the reader would not take literally, and the reader removes it again.
 
 use csv::{QuoteStyle, ReaderBuilder, WriterBuilder};
-use tricord_proxy_engine::tags::table::TagTable;
+use tricord_engine::tags::table::TagTable;
 
 use super::builder::{SheetRow, UploadSheet, UploadWarnings};
 use super::columns::{ColumnRole, KEY_COLUMNS, export_cells, export_header, is_key_header};

@@ -3,8 +3,8 @@
 use jiff::Timestamp;
 use jiff::civil::{Date, DateTime, Time};
 use jiff::tz::{Offset, TimeZone};
+use tricord_engine::Error;
 pub(super) use tricord_model::time_units::DAY_MS;
-use tricord_proxy_engine::Error;
 
 /// The cells that mean an open bound, in lowercase.
 const OPEN_BOUNDS: [&str; 7] = ["", "-", "null", "none", "na", "n/a", "nat"];

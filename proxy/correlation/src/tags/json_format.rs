@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde::{Serialize, Serializer};
 use serde_json::Value;
 use tricord_api::types::tags::TagTableExport;
-use tricord_proxy_engine::tags::table::TagTable;
+use tricord_engine::tags::table::TagTable;
 
 use super::builder::{SheetRow, UploadSheet, check_all_columns};
 use super::columns::{export_cells, export_header};

@@ -1,6 +1,6 @@
 //! Decodes an uploaded file to text, in the encodings that spreadsheets save.
 
-use tricord_proxy_engine::Error;
+use tricord_engine::Error;
 
 /// The characters of Windows-1252 at 0x80 to 0x9F. All other bytes equal their code points.
 const WINDOWS_1252: [char; 32] = [

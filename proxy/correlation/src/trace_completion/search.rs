@@ -6,10 +6,10 @@
 
 use std::collections::BTreeSet;
 
+use tricord_engine::Error;
 use tricord_model::captures::NATIVE_TRACE_ID;
 use tricord_model::text::quote;
 use tricord_model::{SpanRecord, TraceId};
-use tricord_proxy_engine::Error;
 use tricord_runtime::blocking_when;
 use tricord_trace_analysis::completion::MAX_CAPTURES;
 use tricord_trace_analysis::completion::capture::{

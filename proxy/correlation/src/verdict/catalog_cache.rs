@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
-use tricord_proxy_engine::Error;
+use tricord_engine::Error;
 
 use super::BASELINE_MS;
 use crate::definitions::EntityDefinitions;

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use futures::future::try_join4;
+use tricord_engine::Error;
+use tricord_engine::catalog::{CatalogEntry, build_selectors, format_selector, format_span_condition};
 use tricord_model::logs::DETECTED_LEVEL;
 use tricord_model::logs::level::ERROR_LEVELS;
 use tricord_model::{METRIC_NAME, Matcher, Signal};
 use tricord_promql::value::EvalGrid;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::catalog::{CatalogEntry, build_selectors, format_selector, format_span_condition};
 
 use super::requests::RequestData;
 use crate::changes::split_image;

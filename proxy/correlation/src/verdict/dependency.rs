@@ -8,7 +8,7 @@ use tricord_api::types::entities::EntityKind;
 use tricord_api::types::verdict::{
     ComparisonMethod, DeploymentAnalysis, DeploymentVerdict, MeasurementKind, VerdictMeasurement,
 };
-use tricord_proxy_engine::Error;
+use tricord_engine::Error;
 
 use super::analyze;
 use super::catalog_cache::CatalogCache;

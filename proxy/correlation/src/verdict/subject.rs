@@ -4,9 +4,9 @@ use std::collections::BTreeSet;
 
 use futures::future::try_join;
 use tricord_api::types::changes::Change;
+use tricord_engine::Error;
+use tricord_engine::catalog::CatalogEntry;
 use tricord_model::Signal;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::catalog::CatalogEntry;
 
 use super::{DAY_MS, VerdictRequest};
 use crate::changes::{MAX_REPORT_DISTANCE_MS, is_same_version, list_changes};

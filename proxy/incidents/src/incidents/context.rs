@@ -9,9 +9,9 @@ use tricord_correlation::period::{DAY_MS, HOUR_MS, MINUTE_MS, Period};
 use tricord_correlation::reader::{host_name, service_entity};
 use tricord_correlation::resource::ServiceId;
 use tricord_correlation::session::CorrelationSession;
+use tricord_engine::Error;
 use tricord_model::{Labels, METRIC_NAME};
 use tricord_promql::value::EvalGrid;
-use tricord_proxy_engine::Error;
 
 use super::tracker::add_event;
 use crate::matching::{involved_services, is_ongoing, is_same_entity};
@@ -147,6 +147,6 @@ pub(super) async fn load(
 }
 
 fn names_host(alert: &Labels, entity: &EntityId) -> bool {
-    let resource = tricord_proxy_engine::catalog::resolve_labels(tricord_model::Signal::Metrics, alert);
+    let resource = tricord_engine::catalog::resolve_labels(tricord_model::Signal::Metrics, alert);
     entity.kind == EntityKind::Host && host_name(&resource) == entity.name
 }

@@ -13,11 +13,11 @@ use tricord_correlation::period::{MINUTE_MS, Period};
 use tricord_correlation::reader::{EntityDirectory, service_entity};
 use tricord_correlation::resource::ServiceId;
 use tricord_correlation::session::{CorrelationSession, ProfileSelection};
+use tricord_engine::Error;
+use tricord_engine::catalog::{CatalogEntry, build_selectors};
 use tricord_metadata_client::{Precondition, ProfileRequest};
 use tricord_model::Signal;
 use tricord_profile::ProfileType;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::catalog::{CatalogEntry, build_selectors};
 
 use super::is_open;
 use crate::matching::is_same_entity;

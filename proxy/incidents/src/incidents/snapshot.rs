@@ -6,8 +6,8 @@ use tricord_api::types::inspection::Severity;
 use tricord_correlation::period::{MINUTE_MS, Period};
 use tricord_correlation::session::CorrelationSession;
 use tricord_correlation::snapshots::{self, Snapshot, SnapshotQuota, SnapshotRequest, SnapshotState};
+use tricord_engine::{Engine, Error};
 use tricord_model::Tenant;
-use tricord_proxy_engine::{Engine, Error};
 use tricord_runtime::now_ms;
 
 use super::tracker::add_event;

@@ -10,9 +10,9 @@ use tricord_correlation::period::{MINUTE_MS, Period};
 use tricord_correlation::reader::{OperationScope, OperationSums, RequestSums, Timeline};
 use tricord_correlation::resource::ServiceId;
 use tricord_correlation::significance::{MIN_FACTOR, poisson_surprise, quantile};
+use tricord_engine::Error;
+use tricord_engine::summary_reuse::SummaryKey;
 use tricord_model::Signal;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::summary_reuse::SummaryKey;
 
 use super::context::{InspectedResources, InspectionContext, OPERATION_OPTIONS, WINDOW_MS, round_down};
 use super::indicator::{Indicator, median};

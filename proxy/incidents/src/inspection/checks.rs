@@ -11,10 +11,10 @@ use tricord_correlation::period::MAX_SCRAPE_INTERVAL_MS;
 use tricord_correlation::reader::{MetricSeries, OperationScope};
 use tricord_correlation::session::CorrelationSession;
 use tricord_correlation::significance::MIN_FACTOR;
+use tricord_engine::Error;
+use tricord_engine::edit_lock::Precondition;
 use tricord_model::text::format_duration;
 use tricord_model::{Labels, Signal};
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::edit_lock::Precondition;
 
 use super::abrupt::{BaselineLevels, MAX_REMAINING_TRAFFIC, SLOT_MS};
 use super::context::{InspectedResources, InspectionContext, WINDOW_MS};

@@ -9,7 +9,7 @@ use tricord_correlation::period::{MAX_SCRAPE_INTERVAL_MS, MINUTE_MS, Period};
 use tricord_correlation::reader::{MetricSeries, Timeline};
 use tricord_correlation::session::CorrelationSession;
 use tricord_correlation::wording::{describe_entity, format_since, format_value};
-use tricord_proxy_engine::Error;
+use tricord_engine::Error;
 
 use super::context::{InspectionContext, metric_summary_key, trend_timeline};
 use super::states::series_finding;

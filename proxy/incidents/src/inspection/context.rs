@@ -17,10 +17,10 @@ use tricord_correlation::reader::{
 use tricord_correlation::resource::ServiceId;
 use tricord_correlation::session::CorrelationSession;
 use tricord_correlation::wording::count_of;
+use tricord_engine::Error;
+use tricord_engine::catalog::CatalogEntry;
+use tricord_engine::summary_reuse::SummaryKey;
 use tricord_model::Signal;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::catalog::CatalogEntry;
-use tricord_proxy_engine::summary_reuse::SummaryKey;
 
 use super::{InspectionRequest, rule_results};
 use crate::frozen_baselines::FrozenBaselines;

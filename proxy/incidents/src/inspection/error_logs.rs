@@ -12,9 +12,9 @@ use tricord_correlation::reader::{ErrorMessage, SystemReader, Timeline, service_
 use tricord_correlation::resource::ServiceId;
 use tricord_correlation::significance::{SIGNIFICANT_SURPRISE, poisson_surprise};
 use tricord_correlation::wording::{format_period, new_finding};
+use tricord_engine::Error;
+use tricord_engine::summary_reuse::SummaryKey;
 use tricord_model::Signal;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::summary_reuse::SummaryKey;
 
 use super::abrupt::list_slots;
 use super::context::{

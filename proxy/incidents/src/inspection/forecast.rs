@@ -12,7 +12,7 @@ use tricord_correlation::reader::{MetricSeries, Timeline};
 use tricord_correlation::session::CorrelationSession;
 use tricord_correlation::significance::quantile;
 use tricord_correlation::wording::{format_date_and_time, format_value};
-use tricord_proxy_engine::Error;
+use tricord_engine::Error;
 
 use super::context::{
     FINDING_BYTES, InspectionContext, TREND_INTERVAL_MS, metric_summary_key, trend_timeline,

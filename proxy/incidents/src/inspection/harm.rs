@@ -13,7 +13,7 @@ use tricord_correlation::period::{DAY_MS, HOUR_MS, Period};
 use tricord_correlation::reader::{OperationScope, OperationSums, service_entity};
 use tricord_correlation::resource::ServiceId;
 use tricord_correlation::significance::MIN_FACTOR;
-use tricord_proxy_engine::Error;
+use tricord_engine::Error;
 
 use super::abrupt::{BaselineLevels, read_rate};
 use super::context::{InspectionContext, WINDOW_MS};

@@ -17,10 +17,10 @@ use tricord_correlation::period::{DAY_MS, HOUR_MS, MAX_SCRAPE_INTERVAL_MS, MINUT
 use tricord_correlation::resource::any_of;
 use tricord_correlation::session::CorrelationSession;
 use tricord_correlation::wording::{format_since, new_finding};
+use tricord_engine::Error;
 use tricord_model::Labels;
 use tricord_model::text::quote;
 use tricord_promql::value::EvalGrid;
-use tricord_proxy_engine::Error;
 
 use super::IngestionState;
 use super::context::InspectionContext;

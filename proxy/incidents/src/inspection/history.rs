@@ -10,9 +10,9 @@ use tricord_correlation::reader::{
 use tricord_correlation::resource::ServiceId;
 use tricord_correlation::session::CorrelationSession;
 use tricord_correlation::significance::{MIN_FACTOR, quantile};
+use tricord_engine::Error;
+use tricord_engine::summary_reuse::SummaryKey;
 use tricord_model::Signal;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::summary_reuse::SummaryKey;
 
 use super::abrupt::{MAX_REMAINING_TRAFFIC, MIN_SLOWDOWN_FACTOR, SLOT_MS};
 use super::context::{HistoryKind, InspectedResources, InspectionContext};

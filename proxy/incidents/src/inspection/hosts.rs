@@ -6,11 +6,11 @@ use tricord_api::types::entities::EntityId;
 use tricord_correlation::definitions::EntityDefinitions;
 use tricord_correlation::period::MAX_SCRAPE_INTERVAL_MS;
 use tricord_correlation::session::CorrelationSession;
+use tricord_engine::Error;
+use tricord_engine::catalog::CatalogEntry;
 use tricord_model::text::quote;
 use tricord_model::{Signal, escape_regexp};
 use tricord_promql::value::EvalGrid;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::catalog::CatalogEntry;
 
 use super::presence::{group_by_identity, read_presence};
 use super::sources::{SourceActivity, entry_host};

@@ -8,8 +8,8 @@ use std::collections::BTreeMap;
 use tricord_api::types::inspection::{Finding, Severity};
 use tricord_correlation::causes::SILENCE_SYMPTOM;
 use tricord_correlation::period::{DAY_MS, MAX_SCRAPE_INTERVAL_MS, MINUTE_MS};
+use tricord_engine::Error;
 use tricord_promql::value::EvalGrid;
-use tricord_proxy_engine::Error;
 
 use super::context::{InspectionContext, MIN_DEAD_MS};
 use super::{IngestionState, lower_severity, missing_data};

@@ -3,7 +3,7 @@
 use tricord_correlation::period::{DAY_MS, HOUR_MS};
 use tricord_correlation::reader::MetricSeries;
 use tricord_correlation::session::CorrelationSession;
-use tricord_proxy_engine::Error;
+use tricord_engine::Error;
 
 use super::abrupt::SLOT_MS;
 use super::context::{

@@ -15,9 +15,9 @@ use tricord_correlation::reader::{
 };
 use tricord_correlation::session::CorrelationSession;
 use tricord_correlation::wording::{count_of, describe_entity, format_time_of_day, new_finding};
+use tricord_engine::Error;
+use tricord_engine::catalog::CatalogEntry;
 use tricord_model::Signal;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::catalog::CatalogEntry;
 
 use super::InspectionRequest;
 use super::context::{InspectedResources, InspectionContext, WINDOW_MS};

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use tricord_correlation::period::Period;
 use tricord_correlation::resource::any_of;
 use tricord_correlation::session::CorrelationSession;
+use tricord_engine::Error;
+use tricord_engine::catalog::CatalogEntry;
 use tricord_model::{Labels, METRIC_NAME, Signal, VERSION_LABEL, identity_names};
 use tricord_promql::value::EvalGrid;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::catalog::CatalogEntry;
 
 /// The most values in one regular expression.
 pub(super) const MAX_PATTERN_VALUES: usize = 200;

@@ -10,7 +10,7 @@ use tricord_correlation::reader::MetricSeries;
 use tricord_correlation::session::CorrelationSession;
 use tricord_correlation::significance::{MIN_FACTOR, quantile};
 use tricord_correlation::wording::{format_since, format_value};
-use tricord_proxy_engine::Error;
+use tricord_engine::Error;
 
 use super::abrupt::SLOT_MS;
 use super::context::{

@@ -8,9 +8,9 @@ use tricord_api::types::inspection::{Finding, FindingKind};
 use tricord_correlation::period::{MAX_SCRAPE_INTERVAL_MS, MINUTE_MS, Period};
 use tricord_correlation::reader::service_entity;
 use tricord_correlation::resource::any_of;
+use tricord_engine::Error;
 use tricord_model::Signal;
 use tricord_promql::value::EvalGrid;
-use tricord_proxy_engine::Error;
 
 use super::context::InspectionContext;
 use super::missing_data::is_silent_source;

@@ -7,10 +7,10 @@ use tricord_correlation::changes::entry_query;
 use tricord_correlation::definitions::{CLUSTER_LABELS, RemovalDefinition};
 use tricord_correlation::period::MINUTE_MS;
 use tricord_correlation::resource::ServiceId;
+use tricord_engine::Error;
+use tricord_engine::catalog::resolve_labels;
 use tricord_model::{Labels, Signal, is_compatible};
 use tricord_promql::value::{EvalGrid, SeriesColumn};
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::catalog::resolve_labels;
 
 use super::context::{InspectionContext, WINDOW_MS};
 use super::lower_severity;

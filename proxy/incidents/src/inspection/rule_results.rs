@@ -13,12 +13,12 @@ use tricord_correlation::period::{MINUTE_MS, Period};
 use tricord_correlation::reader::{EntityDirectory, host_name};
 use tricord_correlation::resource::{ServiceId, any_of};
 use tricord_correlation::session::CorrelationSession;
+use tricord_engine::Error;
+use tricord_engine::catalog::CatalogEntry;
 use tricord_model::{
     ALERT_METRICS, Labels, RULE_MARKER, RULE_MARKER_LABEL, SERVICE_GRAPH_PREFIX, SPAN_METRICS_PREFIX, Signal,
 };
 use tricord_promql::value::EvalGrid;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::catalog::CatalogEntry;
 
 use super::presence::{MAX_PATTERN_VALUES, group_by_identity, read_presence};
 

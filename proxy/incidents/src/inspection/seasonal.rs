@@ -13,8 +13,8 @@ use tricord_correlation::reader::{
 use tricord_correlation::resource::ServiceId;
 use tricord_correlation::significance::{SIGNIFICANT_SURPRISE, poisson_surprise};
 use tricord_correlation::wording::{format_since, format_value, new_finding};
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::catalog::CatalogEntry;
+use tricord_engine::Error;
+use tricord_engine::catalog::CatalogEntry;
 
 use super::abrupt::SLOT_MS;
 use super::context::{InspectionContext, WINDOW_MS};

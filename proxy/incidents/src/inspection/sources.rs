@@ -11,9 +11,9 @@ use tricord_correlation::period::{MAX_REGULAR_INTERVAL_MS, MAX_SCRAPE_INTERVAL_M
 use tricord_correlation::reader::{SystemReader, Timeline, host_entity, host_name, service_entity};
 use tricord_correlation::resource::ServiceId;
 use tricord_correlation::session::CorrelationSession;
+use tricord_engine::Error;
+use tricord_engine::catalog::CatalogEntry;
 use tricord_model::{Labels, Signal};
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::catalog::CatalogEntry;
 
 use super::context::{HistoryKind, InspectionContext, metric_summary_key, round_down};
 use super::rule_results::{BUCKET_MS, load_sent};

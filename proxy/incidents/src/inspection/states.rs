@@ -12,7 +12,7 @@ use tricord_correlation::reader::{MetricSeries, Timeline, host_entity, split_add
 use tricord_correlation::wording::{
     describe_entity, format_date_and_time, format_since, format_value, new_finding,
 };
-use tricord_proxy_engine::Error;
+use tricord_engine::Error;
 
 use super::context::{InspectionContext, trend_timeline};
 use super::metric_history;

@@ -10,8 +10,8 @@ use tricord_correlation::period::{DAY_MS, HOUR_MS, MINUTE_MS, Period};
 use tricord_correlation::reader::service_entity;
 use tricord_correlation::session::CorrelationSession;
 use tricord_correlation::wording::{format_number, new_finding};
+use tricord_engine::Error;
 use tricord_model::HumanDuration;
-use tricord_proxy_engine::Error;
 
 use super::counter::{EventCounter, EventCounts};
 use super::definition::{allowed_share, period_ms, period_until, service_of};

@@ -8,9 +8,9 @@ use tricord_correlation::missed_requests::{MissedRequestSearch, MissedRequests};
 use tricord_correlation::period::{MINUTE_MS, Period};
 use tricord_correlation::resource::{REQUEST_SPAN, ServiceId, ServiceSelectors};
 use tricord_correlation::session::CorrelationSession;
+use tricord_engine::Error;
 use tricord_model::text::quote;
 use tricord_model::{Signal, escape_regexp};
-use tricord_proxy_engine::Error;
 
 use super::definition::{period_ms, period_until, service_of};
 use super::increments::{CountedSteps, CounterQuery, LOOKBACK_MS};

@@ -3,7 +3,7 @@
 use tricord_api::types::slos::SloDefinition;
 use tricord_correlation::period::{DAY_MS, MINUTE_MS, Period};
 use tricord_correlation::resource::ServiceId;
-use tricord_proxy_engine::Error;
+use tricord_engine::Error;
 
 use super::import;
 use super::increments::{WINDOW_PLACEHOLDER, parse_template};

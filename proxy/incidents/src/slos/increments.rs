@@ -9,14 +9,14 @@ use std::ops::Range;
 use tricord_correlation::period::{HOUR_MS, MINUTE_MS, Period};
 use tricord_correlation::resource::any_of;
 use tricord_correlation::session::CorrelationSession;
+use tricord_engine::Error;
+use tricord_engine::catalog::format_selector;
 use tricord_model::text::{format_label, quote};
 use tricord_model::{COLLISION_LABEL, MatchOp, Signal, is_identity_name};
 use tricord_promql::ast::{BinaryOp, Duration, Expr, ExprKind, MatrixSelector, RangeMode, VectorSelector};
 use tricord_promql::functions::Function;
 use tricord_promql::parser::{ParserOptions, parse};
 use tricord_promql::value::{EvalGrid, SeriesColumn};
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::catalog::format_selector;
 
 /// The placeholder for the range of a query.
 pub(super) const WINDOW_PLACEHOLDER: &str = "$window";

@@ -11,11 +11,11 @@ use datafusion::physical_plan::metrics::{ExecutionPlanMetricsSet, MetricBuilder,
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use futures::{TryStreamExt, stream};
 use tokio::sync::OnceCell;
+use tricord_engine::Error as EngineError;
+use tricord_engine::scatter::{CallReport, ScatterResult};
+use tricord_engine::sql::run_fragment;
 use tricord_fragment::PartialBody;
 use tricord_fragment::sql::{SqlFragment, SqlRows};
-use tricord_proxy_engine::Error as EngineError;
-use tricord_proxy_engine::scatter::{CallReport, ScatterResult};
-use tricord_proxy_engine::sql::run_fragment;
 use tricord_sql::ipc::read_streams;
 
 use crate::error::SqlError;

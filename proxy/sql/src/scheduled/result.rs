@@ -11,8 +11,8 @@ use parquet::arrow::ArrowWriter;
 use parquet::arrow::arrow_reader::{ParquetRecordBatchReader, ParquetRecordBatchReaderBuilder};
 use parquet::basic::{Compression, ZstdLevel};
 use parquet::file::properties::WriterProperties;
-use tricord_proxy_engine::resources::QueryResources;
-use tricord_proxy_engine::{Engine, Error};
+use tricord_engine::resources::QueryResources;
+use tricord_engine::{Engine, Error};
 
 use crate::SqlResult;
 

@@ -22,9 +22,9 @@ use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
 use datafusion::prelude::SessionContext;
 use parquet::arrow::arrow_reader::ParquetRecordBatchReader;
 use tokio::sync::OnceCell;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::journal::Journal;
-use tricord_proxy_engine::scheduled_jobs::{JobInfo, PeriodResult};
+use tricord_engine::Error;
+use tricord_engine::journal::Journal;
+use tricord_engine::scheduled_jobs::{JobInfo, PeriodResult};
 use tricord_sql::schema::{NANOS_PER_MS, timestamp_array, timestamp_type};
 
 use super::result::{read_batches, read_schema};

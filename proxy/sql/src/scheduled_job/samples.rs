@@ -6,8 +6,8 @@ use bytes::Bytes;
 use datafusion::arrow::array::{Array, AsArray};
 use datafusion::arrow::compute::cast;
 use datafusion::arrow::datatypes::{DataType, Field, Float64Type};
+use tricord_engine::Error;
 use tricord_model::{Labels, LabelsBuilder, METRIC_NAME};
-use tricord_proxy_engine::Error;
 
 use crate::scheduled::result::{decode_error, read_batches, read_schema};
 

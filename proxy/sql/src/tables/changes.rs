@@ -11,11 +11,11 @@ use datafusion::error::Result;
 use futures::stream::{self, StreamExt, TryStreamExt};
 use tricord_correlation::changes::{Change, list_changes};
 use tricord_correlation::{CorrelationSession, Period, foreign_members_warning};
+use tricord_engine::Error;
+use tricord_engine::catalog::{self, CatalogEntry, CatalogQuery};
+use tricord_engine::resources::QueryResources;
 use tricord_model::format_timestamp;
 use tricord_model::time_units::DAY_MS;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::catalog::{self, CatalogEntry, CatalogQuery};
-use tricord_proxy_engine::resources::QueryResources;
 use tricord_sql::schema::{NANOS_PER_MS, TEXT, timestamp_type};
 
 use super::lazy_table::{BatchStream, ScanRequest};

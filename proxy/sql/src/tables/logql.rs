@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use datafusion::arrow::datatypes::{DataType, SchemaRef};
 use datafusion::error::Result;
 use futures::stream::{self, StreamExt, TryStreamExt};
+use tricord_engine::Error;
+use tricord_engine::logql::LogQueryExecutor;
+use tricord_engine::plan::logql::{LogRange, align_steps, build_lines_query};
 use tricord_fragment::log::{LineLabels, LogCursor, LogLines, LogLinesQuery};
 use tricord_logql::ast::Expr;
 use tricord_logql::metric::{MetricSeries, MetricValue};
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::logql::LogQueryExecutor;
-use tricord_proxy_engine::plan::logql::{LogRange, align_steps, build_lines_query};
 use tricord_sql::json::pairs_json;
 use tricord_sql::schema::{NANOS_PER_MS, TEXT, timestamp_type};
 

@@ -3,10 +3,10 @@
 use datafusion::arrow::datatypes::{DataType, SchemaRef};
 use datafusion::error::Result;
 use datafusion::logical_expr::Expr;
+use tricord_engine::lookup;
 use tricord_fragment::LabelQuery;
 use tricord_fragment::sql::StoredTable;
 use tricord_model::{Exemplar, Labels};
-use tricord_proxy_engine::lookup;
 use tricord_sql::json::{pairs_json, series_labels_json};
 use tricord_sql::labels::matchers;
 use tricord_sql::schema::{NANOS_PER_MS, TEXT, timestamp_type};

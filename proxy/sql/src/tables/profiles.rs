@@ -3,14 +3,14 @@
 use datafusion::arrow::datatypes::{DataType, SchemaRef};
 use datafusion::error::Result;
 use datafusion::logical_expr::Expr;
+use tricord_engine::Error;
+use tricord_engine::profiles::{list_profiles, merge_profiles, parse_query};
 use tricord_fragment::sql::{ScanColumn, ScanCondition, TableColumn, ValueTest};
 use tricord_model::METRIC_NAME;
 use tricord_profile::{
     CallTree, FrameDetail, PROFILE_TYPE_LABEL, ProfileHeader, ProfileId, ProfileSelector, SERVICE_LABEL,
     StackId,
 };
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::profiles::{list_profiles, merge_profiles, parse_query};
 use tricord_sql::json::pairs_json;
 use tricord_sql::labels::matchers;
 use tricord_sql::schema::{NANOS_PER_MS, TEXT, timestamp_type};

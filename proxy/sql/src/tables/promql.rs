@@ -3,13 +3,13 @@
 use datafusion::arrow::datatypes::{DataType, SchemaRef};
 use datafusion::error::Result;
 use tricord_agent_control::{CountSource, reads_span_metrics};
+use tricord_engine::Error;
+use tricord_engine::promql::{QueryRequest, execute, read_range};
 use tricord_model::downsampling::RESOLUTION_NOTICE;
 use tricord_model::{FloatHistogram, Labels, SeriesPoints};
 use tricord_promql::ast::ValueType;
 use tricord_promql::parser::parse;
 use tricord_promql::value::{EvalGrid, QueryValue, SeriesColumn, is_absent};
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::promql::{QueryRequest, execute, read_range};
 use tricord_sql::json::{histogram_json, series_labels_json};
 use tricord_sql::schema::{NANOS_PER_MS, TEXT, timestamp_type};
 

@@ -7,8 +7,8 @@ use datafusion::arrow::datatypes::SchemaRef;
 use datafusion::error::Result;
 use tricord_correlation::services::{CatalogRequest, ResourceSummary, list_resources};
 use tricord_correlation::{CorrelationSession, Period, ServiceId};
-use tricord_proxy_engine::catalog::ENTRY_BYTES;
-use tricord_proxy_engine::resources::QueryResources;
+use tricord_engine::catalog::ENTRY_BYTES;
+use tricord_engine::resources::QueryResources;
 use tricord_sql::schema::{NANOS_PER_MS, TEXT, timestamp_type};
 
 use super::lazy_table::{BatchStream, ScanRequest};

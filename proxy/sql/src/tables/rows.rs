@@ -7,7 +7,7 @@ use datafusion::arrow::datatypes::{DataType, Field, Schema, SchemaRef};
 use datafusion::arrow::record_batch::{RecordBatch, RecordBatchOptions};
 use datafusion::error::Result;
 use futures::stream::{self, StreamExt};
-use tricord_proxy_engine::resources::QueryResources;
+use tricord_engine::resources::QueryResources;
 use tricord_sql::schema::NANOS_PER_MS;
 use tricord_sql::schema::timestamp_array;
 

@@ -11,7 +11,7 @@ use datafusion::logical_expr::TableType;
 use datafusion::prelude::SessionContext;
 use tokio::sync::OnceCell;
 use tricord_correlation::tags::export_header;
-use tricord_proxy_engine::tags::table::{TagRow, TagTable, load_tables};
+use tricord_engine::tags::table::{TagRow, TagTable, load_tables};
 use tricord_sql::schema::{TEXT, timestamp_type};
 
 use super::rows::{Cell, MAX_BATCH_ROWS, Row, build_batch, build_schema};

@@ -6,8 +6,8 @@ use tricord_agent_control::{MAX_POLICY_BYTES, PolicyChange, parse_policy};
 use tricord_api::types::agents::{
     AgentList, AgentListParams, DeletedPolicy, PolicyList, PolicyReport, PutPolicyParams, RolloutParams,
 };
+use tricord_engine::Error;
 use tricord_model::Tenant;
-use tricord_proxy_engine::Error;
 
 use crate::api::context::RequestContext;
 use crate::api::reply::{JsonReply, to_json};

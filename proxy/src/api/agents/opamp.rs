@@ -11,9 +11,9 @@ use bytes::Bytes;
 use tokio::time::timeout;
 use tricord_agent_control::{AgentMessage, MAX_MESSAGE_BYTES, encode_error};
 use tricord_auth::RevocationWatcher;
+use tricord_engine::Error;
+use tricord_engine::resources::QueryResources;
 use tricord_model::Tenant;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::resources::QueryResources;
 
 use crate::api::context::{header_text, read_tenants};
 use crate::api::reply::{ErrorReply, error_response_with_body};

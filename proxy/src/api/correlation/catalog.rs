@@ -5,8 +5,8 @@ use tricord_api::types::entities::{EntitiesParams, EntityKind, EntityList};
 use tricord_correlation::entities::{self, EntitiesRequest};
 use tricord_correlation::services::{self, CatalogRequest, ServicesRequest};
 use tricord_correlation::{CorrelationSession, Period};
+use tricord_engine::Error;
 use tricord_incidents::incidents::list_involved_services;
-use tricord_proxy_engine::Error;
 
 use super::request::{count_in_session, resolve_limit, run_in_session};
 use crate::api::typed_handler::{ApiCall, ApiResult};

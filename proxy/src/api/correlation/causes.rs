@@ -2,8 +2,8 @@
 
 use tricord_api::types::causes::{CausesParams, CausesReport};
 use tricord_correlation::causes::{AnalysisHints, CausesRequest, history_of};
+use tricord_engine::Error;
 use tricord_incidents::incidents;
-use tricord_proxy_engine::Error;
 
 use super::request::{count_in_session, include_baseline, resolve_baseline, resolve_window};
 use crate::api::typed_handler::{ApiCall, ApiResult};

@@ -13,7 +13,7 @@ use tricord_api::types::verdict::{VerdictParams, VerdictReport};
 use tricord_correlation::Period;
 use tricord_correlation::changes::{self, ChangesRequest, NewChange};
 use tricord_correlation::verdict::{self, VerdictRequest};
-use tricord_proxy_engine::Error;
+use tricord_engine::Error;
 
 use super::request::{
     count_in_session, reply, require_service, resolve_limit, resolve_range, run_in_session, start_session,

@@ -2,7 +2,7 @@
 
 use tricord_api::types::compare::{CompareParams, CompareReport};
 use tricord_correlation::compare::{self, CompareRequest, Signal};
-use tricord_proxy_engine::Error;
+use tricord_engine::Error;
 
 use super::request::{count_in_session, include_baseline, resolve_baseline, resolve_limit, resolve_range};
 use crate::api::typed_handler::{ApiCall, ApiResult};

@@ -5,10 +5,10 @@ use tricord_api::time::DurationParam;
 use tricord_api::types::correlate::{CorrelateParams, CorrelateReport, Relation};
 use tricord_correlation::Period;
 use tricord_correlation::correlate::{self, CorrelateRequest, StartingPoint, TraceReference, parse_hex_id};
+use tricord_engine::Error;
 use tricord_model::time_units::MINUTE_MS;
 use tricord_model::{Labels, MatchOp, Signal};
 use tricord_promql::parser::parse_selector;
-use tricord_proxy_engine::Error;
 
 use super::request::{reply, source_link_overrides, start_session};
 use crate::api::traces::parse_trace_reference;

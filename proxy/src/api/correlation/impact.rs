@@ -2,7 +2,7 @@
 
 use tricord_api::types::impact::{ImpactParams, ImpactReport};
 use tricord_correlation::impact::{self, ImpactRequest};
-use tricord_proxy_engine::Error;
+use tricord_engine::Error;
 
 use super::request::{count_in_session, require_service, resolve_window};
 use crate::api::typed_handler::{ApiCall, ApiResult};

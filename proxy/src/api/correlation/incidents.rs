@@ -12,9 +12,9 @@ use tricord_api::types::inspection::{
     CheckList, CheckParams, DisabledCheck, DisabledCheckList, InspectParams, InspectionReport,
 };
 use tricord_correlation::{CorrelationSession, Period};
+use tricord_engine::Error;
 use tricord_incidents::incidents::{self, IncidentEdit, IncidentFilter};
 use tricord_incidents::inspection::{self, IngestionState, InspectionRequest, checks, heartbeats};
-use tricord_proxy_engine::Error;
 
 use super::catalog::parse_kind;
 use super::request::{read_small_body, reply, resolve_limit, run_in_session, start_session};

@@ -8,7 +8,7 @@ use tricord_agent_control::CountSource;
 use tricord_api::time::{DurationParam, TimeParam};
 use tricord_api::types::correlation::ServiceParams;
 use tricord_correlation::{CorrelationSession, Period, ServiceId};
-use tricord_proxy_engine::Error;
+use tricord_engine::Error;
 use tricord_trace_analysis::source_links::SourceLinkOverride;
 
 use crate::api::context::RequestContext;

@@ -4,8 +4,8 @@ use tracing::Instrument;
 use tricord_api::types::snapshots::{Snapshot, SnapshotParams};
 use tricord_correlation::Period;
 use tricord_correlation::snapshots::{self, SnapshotQuota, SnapshotRequest};
+use tricord_engine::Error;
 use tricord_incidents::incidents::rename_snapshot;
-use tricord_proxy_engine::Error;
 
 use crate::api::reply::{JsonReply, to_json};
 use crate::api::typed_handler::{ApiCall, ApiResult, TypedReply};

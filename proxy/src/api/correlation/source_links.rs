@@ -3,7 +3,7 @@
 use tricord_api::types::source_links::{FrameLinks, SourceLinksParams};
 use tricord_correlation::correlate::{self, FrameLocation};
 use tricord_correlation::{CorrelationSession, Period};
-use tricord_proxy_engine::Error;
+use tricord_engine::Error;
 use tricord_trace_analysis::source_links::SourceLinkOverride;
 
 use super::request::{resolve_range, run_in_session, source_link_overrides};

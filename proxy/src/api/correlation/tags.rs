@@ -7,8 +7,8 @@ use tricord_api::types::tags::{
     DeletedTagTable, TagDownloadParams, TagTableExport, TagTableSummary, TagUploadParams,
 };
 use tricord_correlation::tags::{self, DateOptions, ExportFormat, MAX_UPLOAD_BYTES};
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::resources::QueryResources;
+use tricord_engine::Error;
+use tricord_engine::resources::QueryResources;
 
 use super::request::{reply, start_session};
 use crate::api::reply::JsonReply;

@@ -3,11 +3,11 @@
 use std::collections::BTreeMap;
 
 use serde_json::Value;
+use tricord_engine::Error;
+use tricord_engine::traceql::TraceSearchRequest;
 use tricord_fragment::trace::{
     ComparisonOp, ConditionValue, SearchQuery, SpanCondition, SpanField, TraceqlSearch,
 };
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::traceql::TraceSearchRequest;
 use tricord_traceql::value::parse_duration_literal;
 
 use super::filter;

@@ -12,9 +12,9 @@ use opentelemetry_proto::tonic::resource::v1::Resource;
 use opentelemetry_proto::tonic::trace::v1::Span;
 use opentelemetry_proto::tonic::trace::v1::span::{Event, Link};
 use serde_json::{Value, json};
+use tricord_engine::Error;
+use tricord_engine::traceql::decode;
 use tricord_model::{SpanRecord, TraceId};
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::traceql::decode;
 use tricord_traceql::spans::SERVICE_NAME;
 
 use super::json_model::{HexId, JsonLog, JsonProcess, JsonReference, JsonSpan, JsonTag, TagValue};

@@ -7,9 +7,9 @@ use serde_json::{Value, json};
 use tricord_agent_control::CountSource;
 use tricord_correlation::services::count_service_calls;
 use tricord_correlation::{CorrelationSession, Period};
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::promql::TENANT_EDGES_WARNING;
-use tricord_proxy_engine::scatter::MissingShard;
+use tricord_engine::Error;
+use tricord_engine::promql::TENANT_EDGES_WARNING;
+use tricord_engine::scatter::MissingShard;
 
 use super::envelope::{JaegerError, list_response};
 use crate::api::context::RequestContext;

@@ -2,8 +2,8 @@
 
 use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::scatter::{MissingShard, describe_missing};
+use tricord_engine::Error;
+use tricord_engine::scatter::{MissingShard, describe_missing};
 
 use super::convert::JaegerTrace;
 use crate::api::reply::error_response_with_body;

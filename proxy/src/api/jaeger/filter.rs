@@ -9,8 +9,8 @@ mod constants;
 mod error;
 mod text_search;
 
+use tricord_engine::Error;
 use tricord_model::{compile_search, with_regex_budget};
-use tricord_proxy_engine::Error;
 use tricord_traceql::ast::{Attribute, Expr, Intrinsic, Op, Scope, Spans, Stage};
 use tricord_traceql::spans::service_name;
 use tricord_traceql::value::Value;

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use axum::extract::{Path, State};
 use futures::{StreamExt, TryStreamExt};
+use tricord_engine::Error;
+use tricord_engine::traceql::TraceQueryExecutor;
 use tricord_fragment::trace::SearchQuery;
 use tricord_model::TraceId;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::traceql::TraceQueryExecutor;
 
 use super::conditions::{
     self, MAX_CONCURRENT_LOADS, MAX_TRACES, SearchCriteria, build_search_query, parse_duration, resolve_limit,

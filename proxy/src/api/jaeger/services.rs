@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use axum::extract::{Path, State};
 use serde_json::{Value, json};
-use tricord_proxy_engine::Error;
+use tricord_engine::Error;
 
 use super::envelope::{JaegerError, list_response};
 use super::service_name::{from_jaeger_service, service_names};

@@ -10,11 +10,11 @@ use prost::Message;
 use prost_types::{Duration, Timestamp};
 use tonic::codec::CompressionEncoding;
 use tonic::{Request, Response, Status};
+use tricord_engine::Error;
+use tricord_engine::scatter::MissingShard;
+use tricord_engine::traceql::TraceSearchRequest;
 use tricord_fragment::trace::TraceSummary;
 use tricord_model::{SpanRecord, TraceId};
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::scatter::MissingShard;
-use tricord_proxy_engine::traceql::TraceSearchRequest;
 
 use super::conditions::{
     MAX_CONCURRENT_LOADS, MAX_TRACES, SearchCriteria, build_filter_search, build_search_query, resolve_limit,

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use axum::body::{Body, to_bytes};
 use opentelemetry_proto::tonic::trace::v1::TracesData;
 use prost::Message;
+use tricord_engine::Error;
 use tricord_model::{SpanRecord, TraceId};
-use tricord_proxy_engine::Error;
 
 use super::convert::JaegerTrace;
 use super::envelope::{JaegerError, traces_response};

@@ -10,11 +10,11 @@ use futures::{StreamExt, TryStreamExt};
 use serde_json::{Value, json};
 use tricord_api::time::parse_rfc3339;
 use tricord_api::{BindEndpoint, routes};
+use tricord_engine::Error;
+use tricord_engine::scatter::describe_missing;
+use tricord_engine::traceql::{PartialList, TraceSearchRequest};
 use tricord_fragment::trace::TraceSummary;
 use tricord_model::TraceId;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::scatter::describe_missing;
-use tricord_proxy_engine::traceql::{PartialList, TraceSearchRequest};
 
 use super::conditions::{
     self, MAX_CONCURRENT_LOADS, SearchCriteria, build_filter_search, build_search_query, parse_duration,

@@ -3,11 +3,11 @@
 
 use axum::extract::State;
 use axum::response::Response;
+use tricord_engine::Error;
 use tricord_logql::ast::Expr;
 use tricord_logql::parse;
 use tricord_model::DeletionSpec;
 use tricord_model::time_units::NANOS_PER_MS;
-use tricord_proxy_engine::Error;
 
 use super::params;
 use super::response::LokiError;

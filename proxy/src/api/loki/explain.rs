@@ -5,17 +5,17 @@ use std::time::Instant;
 
 use axum::extract::State;
 use serde_json::{Value, json};
+use tricord_engine::Error;
+use tricord_engine::execution_stats::ExecutionStats;
+use tricord_engine::logql::LogQueryExecutor;
+use tricord_engine::plan::logql as plan;
+use tricord_engine::plan::logql::explain::{self as explain_plan, LogRead};
+use tricord_engine::plan::tree::PlanStep;
 use tricord_fragment::FragmentStats;
 use tricord_fragment::log::LogLinesQuery;
 use tricord_logql::ast::{Expr, LogExpr, MetricExpr};
 use tricord_logql::{ParseError, parse};
 use tricord_model::time_units::NANOS_PER_MS;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::execution_stats::ExecutionStats;
-use tricord_proxy_engine::logql::LogQueryExecutor;
-use tricord_proxy_engine::plan::logql as plan;
-use tricord_proxy_engine::plan::logql::explain::{self as explain_plan, LogRead};
-use tricord_proxy_engine::plan::tree::PlanStep;
 use tricord_series::StepGrid;
 
 use super::params;

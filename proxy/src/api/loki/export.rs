@@ -15,13 +15,13 @@ use futures::{Stream, stream};
 use serde_json::{Value, json};
 use tricord_api::Opaque;
 use tricord_api::types::logs::LogExportParams;
+use tricord_engine::Error;
+use tricord_engine::plan::logql::{self as plan, LogRange};
+use tricord_engine::resources::QueryResources;
+use tricord_engine::scatter::{MissingShard, describe_missing};
 use tricord_fragment::log::{LogCursor, LogLines, LogLinesQuery};
 use tricord_logql::ast::Expr;
 use tricord_logql::parse;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::plan::logql::{self as plan, LogRange};
-use tricord_proxy_engine::resources::QueryResources;
-use tricord_proxy_engine::scatter::{MissingShard, describe_missing};
 
 use super::cursor::{format_cursor, line_position, next_position, parse_cursor, time_position};
 use super::{params, render};

@@ -6,11 +6,11 @@ mod value_type;
 
 use axum::extract::{Path, State};
 use serde_json::json;
+use tricord_engine::Error;
+use tricord_engine::logql::LogQueryExecutor;
+use tricord_engine::plan::logql as plan;
 use tricord_logql::ast::Expr;
 use tricord_logql::parse;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::logql::LogQueryExecutor;
-use tricord_proxy_engine::plan::logql as plan;
 
 use super::params;
 use super::response::{LokiError, object_response};

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use axum::extract::{Path, State};
 use futures::future::join;
 use serde_json::json;
+use tricord_engine::Error;
+use tricord_engine::tags::list_tag_names;
 use tricord_logql::{ParseError, parse_selector};
 use tricord_model::{Labels, Matcher, with_regex_budget};
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::tags::list_tag_names;
 
 use super::params;
 use super::response::{LokiError, data_response, object_response};

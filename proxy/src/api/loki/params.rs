@@ -1,9 +1,9 @@
 //! Parses the time, step and limit parameters of the Loki API.
 
 use tricord_api::time::parse_rfc3339;
+use tricord_engine::Error;
+use tricord_engine::plan::logql::LogRange;
 use tricord_model::time_units::{NANOS_PER_MS, NANOS_PER_SECOND};
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::plan::logql::LogRange;
 
 use crate::api::context::RequestContext;
 use crate::api::params::RequestParams;

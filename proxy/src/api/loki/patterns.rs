@@ -2,10 +2,10 @@
 
 use axum::extract::State;
 use serde_json::json;
+use tricord_engine::Error;
+use tricord_engine::logql::find_patterns;
 use tricord_logql::ast::Expr;
 use tricord_logql::parse;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::logql::find_patterns;
 
 use super::params;
 use super::response::{LokiError, data_response};

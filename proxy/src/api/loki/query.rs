@@ -2,11 +2,11 @@
 
 use axum::extract::State;
 use axum::http::HeaderMap;
+use tricord_engine::Error;
+use tricord_engine::logql::LogQueryExecutor;
+use tricord_engine::plan::logql::{self as plan, LogRange};
 use tricord_logql::ast::{Expr, LogExpr, MetricExpr};
 use tricord_logql::parse;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::logql::LogQueryExecutor;
-use tricord_proxy_engine::plan::logql::{self as plan, LogRange};
 use tricord_series::StepGrid;
 
 use super::params;

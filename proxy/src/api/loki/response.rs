@@ -2,9 +2,9 @@
 
 use axum::http::StatusCode;
 use axum::response::{IntoResponse, Response};
+use tricord_engine::logql::LogQueryExecutor;
+use tricord_engine::{Error, ErrorKind};
 use tricord_logql::ParseError;
-use tricord_proxy_engine::logql::LogQueryExecutor;
-use tricord_proxy_engine::{Error, ErrorKind};
 
 use crate::api::reply::error_response_with_body;
 use crate::api::response::ApiResponse;

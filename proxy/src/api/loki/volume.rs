@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 
 use axum::extract::State;
 use serde_json::json;
+use tricord_engine::Error;
+use tricord_engine::logql::VolumeRequest;
+use tricord_engine::plan::logql as plan;
 use tricord_fragment::log::LogTotals;
 use tricord_model::with_regex_budget;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::logql::VolumeRequest;
-use tricord_proxy_engine::plan::logql as plan;
 
 use super::response::{LokiError, data_response, object_response};
 use super::{labels, params, render};

@@ -7,8 +7,8 @@ use axum::http::{HeaderMap, StatusCode};
 use axum::response::Response;
 use futures::future::join_all;
 use tricord_api::types::admin::{CompactionTotals, FlushTotals};
+use tricord_engine::{Error, expiry};
 use tricord_model::{DeletionSpec, NodeId, Signal};
-use tricord_proxy_engine::{Error, expiry};
 use tricord_wire::proto::datanode::{FlushRequest, FlushResponse};
 
 use super::params::{parse_match_selectors, parse_time_range};

@@ -6,15 +6,15 @@ use std::collections::HashMap;
 
 use axum::extract::State;
 use serde_json::{Value, json};
+use tricord_engine::promql::{self, QueryRequest};
+use tricord_engine::resources::QueryResources;
+use tricord_engine::scatter::MissingShard;
+use tricord_engine::{Error, lookup};
 use tricord_fragment::LabelQuery;
 use tricord_model::text::quote;
 use tricord_model::{Labels, METRIC_NAME, Matcher};
 use tricord_promql::parser::{parse, parse_selector};
 use tricord_promql::value::{EvalGrid, QueryValue, SeriesColumn};
-use tricord_proxy_engine::promql::{self, QueryRequest};
-use tricord_proxy_engine::resources::QueryResources;
-use tricord_proxy_engine::scatter::MissingShard;
-use tricord_proxy_engine::{Error, lookup};
 
 use super::query::parse_lookback_delta;
 use crate::api::context::RequestContext;

@@ -6,10 +6,10 @@ use std::time::Instant;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use serde_json::{Value, json};
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::plan::explain::{describe_merge, describe_subplan};
-use tricord_proxy_engine::promql::{self, QueryRequest, QueryResult};
-use tricord_proxy_engine::scatter::CallReport;
+use tricord_engine::Error;
+use tricord_engine::plan::explain::{describe_merge, describe_subplan};
+use tricord_engine::promql::{self, QueryRequest, QueryResult};
+use tricord_engine::scatter::CallReport;
 
 use super::query::{parse_instant_request, parse_range_request};
 use crate::api::context::RequestContext;

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 
 use axum::extract::State;
 use axum::http::HeaderMap;
+use tricord_engine::Error;
+use tricord_engine::series_reader::SeriesReader;
 use tricord_fragment::LabelQuery;
 use tricord_model::{Labels, Sample, SampleValue, SeriesPoints, is_stale};
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::series_reader::SeriesReader;
 
 use super::params::parse_match_selectors;
 use crate::api::context::{RequestContext, header_text, read_clusters};

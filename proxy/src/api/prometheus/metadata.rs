@@ -2,10 +2,10 @@
 
 use axum::extract::State;
 use tricord_api::time::{MAX_TIME_MS, MIN_TIME_MS};
+use tricord_engine::{Error, lookup, tags};
 use tricord_fragment::LabelQuery;
 use tricord_model::{Exemplar, Labels};
 use tricord_promql::parser::parse;
-use tricord_proxy_engine::{Error, lookup, tags};
 
 use crate::api::context::RequestContext;
 use crate::api::reply::{ErrorReply, JsonReply};

@@ -1,9 +1,9 @@
 //! Selectors and time ranges in requests to the Prometheus API.
 
 use tricord_api::time::{MAX_TIME_MS, MIN_TIME_MS};
+use tricord_engine::Error;
 use tricord_model::{Matcher, with_regex_budget};
 use tricord_promql::parser::parse_selector;
-use tricord_proxy_engine::Error;
 
 use crate::api::context::RequestContext;
 

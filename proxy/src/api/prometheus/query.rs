@@ -5,13 +5,13 @@ use std::time::{Duration, Instant};
 use axum::extract::State;
 use tricord_agent_control::{CountSource, reads_span_metrics};
 use tricord_api::time::parse_duration;
+use tricord_engine::Error;
+use tricord_engine::promql::{self, QueryRequest, QueryResult};
 use tricord_promql::ast::{Expr, ValueType};
 use tricord_promql::format::pretty;
 use tricord_promql::json::to_json;
 use tricord_promql::parser::parse;
 use tricord_promql::value::{EvalGrid, QueryValue};
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::promql::{self, QueryRequest, QueryResult};
 
 use super::stats;
 use crate::api::context::RequestContext;

@@ -3,7 +3,7 @@
 use axum::body::{Body, to_bytes};
 use axum::extract::{Request, State};
 use axum::response::{IntoResponse, Response};
-use tricord_proxy_engine::Error;
+use tricord_engine::Error;
 
 use crate::api::context::{read_clusters, read_tenants, with_clusters_header};
 use crate::api::params::RequestParams;

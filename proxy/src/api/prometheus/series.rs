@@ -1,9 +1,9 @@
 //! The `series`, `labels` and `label/…/values` endpoints of the Prometheus API.
 
 use axum::extract::{Path, State};
+use tricord_engine::Error;
+use tricord_engine::tags::lookup;
 use tricord_fragment::LabelQuery;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::tags::lookup;
 
 use super::params::{parse_match_selectors, parse_time_range};
 use crate::api::context::RequestContext;

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use serde_json::{Value, json};
+use tricord_engine::promql::QueryResult;
 use tricord_promql::value::EvalGrid;
-use tricord_proxy_engine::promql::QueryResult;
 
 use crate::api::context::RequestContext;
 

@@ -4,9 +4,9 @@ use axum::extract::State;
 use axum::http::{HeaderMap, header};
 use serde_json::{Value, json};
 use tricord_api::types::admin::ClusterView;
+use tricord_engine::{Error, lookup};
 use tricord_model::HumanDuration;
 use tricord_promql::functions::Function;
-use tricord_proxy_engine::{Error, lookup};
 
 use crate::api::context::RequestContext;
 use crate::api::reply::{ErrorReply, JsonReply};

@@ -8,9 +8,9 @@ use axum::http::HeaderMap;
 use tricord_api::types::admin::{
     IngestionRates, RejectedData, TenantRetention, TenantUsage, TenantUsageList,
 };
+use tricord_engine::TenantSet;
 use tricord_metadata_client::{RefusedItems, TenantUse, convert};
 use tricord_model::{LimitOverrides, Tenant};
-use tricord_proxy_engine::TenantSet;
 
 use crate::api::context::read_tenants;
 use crate::api::typed_handler::{ApiResult, TypedReply};

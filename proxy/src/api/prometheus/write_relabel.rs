@@ -10,11 +10,11 @@ use axum::response::IntoResponse;
 use tricord_api::types::relabeling::{
     RelabelChangeParams, RelabelDryRunParams, RelabelReport, RelabelRevision, RelabelRules,
 };
+use tricord_engine::{Error, edit_lock, lookup};
 use tricord_fragment::LabelQuery;
 use tricord_metadata_client::{ETag, Precondition};
 use tricord_model::METRIC_NAME;
 use tricord_promql::parser::parse_selector;
-use tricord_proxy_engine::{Error, edit_lock, lookup};
 use tricord_relabel::WriteRules;
 use tricord_wire::ErrorKind as WireKind;
 use tricord_wire::proto::metadata::SetWriteRulesRequest;

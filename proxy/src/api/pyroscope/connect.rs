@@ -12,7 +12,7 @@ use prost::Message;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
-use tricord_proxy_engine::{Error, ErrorKind, QueryContext};
+use tricord_engine::{Error, ErrorKind, QueryContext};
 
 use crate::api::context::{RequestContext, header_text, read_clusters};
 use crate::api::params::decode_pairs;

@@ -4,10 +4,10 @@ use axum::extract::State;
 use serde::Serialize;
 use serde_json::{Value, json};
 use tricord_api::time::parse_rfc3339;
+use tricord_engine::profiles::{parse_query, query_totals};
+use tricord_engine::{Error, QueryContext};
 use tricord_model::parse_duration_ms;
 use tricord_profile::{FrameDetail, ProfileSelector};
-use tricord_proxy_engine::profiles::{parse_query, query_totals};
-use tricord_proxy_engine::{Error, QueryContext};
 
 use super::connect::ConnectError;
 use super::levels::{build_levels, node_limit};

@@ -13,11 +13,11 @@ use tricord_api::types::profiles::{
     FlameGraphData, FlameGraphParams, PprofParams, ProfileListParams, ProfileParams, ProfileSeries,
     ProfileSummary, ProfileTotals, ProfileTotalsParams, ProfileTypeSummary, StackParams,
 };
+use tricord_engine::{Error, QueryContext, profiles};
 use tricord_model::Labels;
 use tricord_profile::{
     FrameDetail, PROFILE_TYPE_LABEL, ProfileHeader, ProfileSelector, ProfileType, SERVICE_LABEL, TotalSeries,
 };
-use tricord_proxy_engine::{Error, QueryContext, profiles};
 
 use super::graph::MAX_GRAPH_NODES;
 use super::pprof::build_pprof;

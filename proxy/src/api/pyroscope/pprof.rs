@@ -1,8 +1,8 @@
 //! Exports a merged profile in the pprof format.
 
 use foldhash::HashMap;
+use tricord_engine::Error;
 use tricord_profile::Frame;
-use tricord_proxy_engine::Error;
 
 use super::graph::{GraphNode, MAIN, NodeKind, OTHER_NAME, build_graph, clamp_value};
 use super::pprof_messages::{

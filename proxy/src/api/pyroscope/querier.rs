@@ -4,10 +4,10 @@ use axum::extract::{OriginalUri, Path, State};
 use futures::FutureExt;
 use prost::Message;
 use serde::Serialize;
+use tricord_engine::lookup::LookupResult;
+use tricord_engine::{Error, profiles};
 use tricord_model::Labels;
 use tricord_profile::{FrameDetail, PROFILE_TYPE_LABEL, ProfileSelector, ProfileType};
-use tricord_proxy_engine::lookup::LookupResult;
-use tricord_proxy_engine::{Error, profiles};
 
 use super::connect::{ConnectCall, ConnectError};
 use super::levels::{build_levels, node_limit};

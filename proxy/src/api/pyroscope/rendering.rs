@@ -1,8 +1,8 @@
 //! Renders query results in the blocking pool, within the query memory budget.
 
-use tricord_proxy_engine::lookup::LookupResult;
-use tricord_proxy_engine::resources::QueryResources;
-use tricord_proxy_engine::{Error, QueryContext};
+use tricord_engine::lookup::LookupResult;
+use tricord_engine::resources::QueryResources;
+use tricord_engine::{Error, QueryContext};
 use tricord_runtime::MemoryBudget;
 
 use crate::api::reply::JsonReply;

@@ -4,8 +4,8 @@ use std::cmp::Reverse;
 
 use foldhash::{HashMap, HashSet};
 use tricord_api::types::profiles::{FlameGraphData, ProfileFunction, ProfileNode, ProfileValues};
+use tricord_engine::Error;
 use tricord_profile::{CallTree, FrameDetail};
-use tricord_proxy_engine::Error;
 
 use super::graph::{BASELINE, GraphNode, MAIN, NodeKind, build_graph};
 use super::sides::MergedSides;

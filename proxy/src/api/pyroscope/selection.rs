@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 
 use tricord_api::time::{MAX_TIME_MS, MIN_TIME_MS};
+use tricord_engine::Error;
+use tricord_engine::profiles::{parse_matchers, parse_span_id, parse_trace_id};
 use tricord_model::{Matcher, with_regex_budget};
 use tricord_profile::{ProfileId, ProfileSelector, ProfileType};
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::profiles::{parse_matchers, parse_span_id, parse_trace_id};
 
 use super::messages::{StackTraceSelector, StacktracesRequest};
 

@@ -4,10 +4,10 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use tricord_engine::resources::QueryResources;
+use tricord_engine::{Error, profiles};
 use tricord_model::Labels;
 use tricord_profile::{ProfileHeader, TotalSeries};
-use tricord_proxy_engine::resources::QueryResources;
-use tricord_proxy_engine::{Error, profiles};
 
 use super::connect::ConnectCall;
 use super::messages::{

@@ -1,9 +1,9 @@
 //! Queries the one or two merged profiles of a flame graph, and renders them.
 
+use tricord_engine::profiles::merge_profiles;
+use tricord_engine::resources::QueryResources;
+use tricord_engine::{Error, QueryContext};
 use tricord_profile::{CallTree, FrameDetail, MergedProfile, ProfileType};
-use tricord_proxy_engine::profiles::merge_profiles;
-use tricord_proxy_engine::resources::QueryResources;
-use tricord_proxy_engine::{Error, QueryContext};
 
 use super::graph::select_call_site;
 use super::rendering::{RenderMemory, RenderedBody, render_body};

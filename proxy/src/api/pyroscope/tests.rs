@@ -1,10 +1,10 @@
 //! Tests of pruning, the output formats and request parsing.
 
 use serde_json::{Value, json};
+use tricord_engine::Error;
 use tricord_profile::{
     CallTree, CallTreeBuilder, Frame, FrameDetail, MergedProfile, ProfileType, SymbolInterner,
 };
-use tricord_proxy_engine::Error;
 
 use super::connect::MessageEncoding;
 use super::flamebearer::parse_time;

@@ -3,9 +3,9 @@
 use bytes::Bytes;
 use tricord_api::types::sql::{SqlParams, SqlResult};
 use tricord_correlation::tags::UploadCells;
+use tricord_engine::Error;
+use tricord_engine::resources::QueryResources;
 use tricord_fragment::sql::SerializedPlan;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::resources::QueryResources;
 
 use crate::api::typed_handler::{ApiCall, ApiResult};
 use crate::state::Proxy;

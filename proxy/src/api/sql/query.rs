@@ -15,9 +15,9 @@ use axum::response::IntoResponse;
 use bytes::Bytes;
 use tokio::sync::mpsc;
 use tricord_api::types::sql::{SqlParams, SqlResult};
+use tricord_engine::Error;
+use tricord_engine::scatter::describe_missing;
 use tricord_fragment::sql::SerializedPlan;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::scatter::describe_missing;
 use tricord_proxy_sql::output::OutputFormat;
 use tricord_runtime::fair_scheduler;
 

@@ -2,8 +2,8 @@
 
 use bytes::Bytes;
 use tricord_correlation::tags::UploadCells;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::resources::QueryResources;
+use tricord_engine::Error;
+use tricord_engine::resources::QueryResources;
 use tricord_proxy_sql::parquet_upload::ParquetUpload;
 use tricord_runtime::blocking;
 

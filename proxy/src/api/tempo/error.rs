@@ -1,7 +1,7 @@
 //! Errors in Tempo's format.
 
 use axum::response::{IntoResponse, Response};
-use tricord_proxy_engine::Error;
+use tricord_engine::Error;
 
 use crate::api::reply::error_response_with_body;
 

@@ -1,7 +1,7 @@
 //! Validates and formats a TraceQL query without running it, for editors.
 
 use serde_json::json;
-use tricord_proxy_engine::Error;
+use tricord_engine::Error;
 
 use super::error::invalid_query;
 use crate::api::context::RequestContext;

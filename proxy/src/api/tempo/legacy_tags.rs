@@ -1,7 +1,7 @@
 //! Parses the `tags` parameter of Tempo's legacy search.
 
+use tricord_engine::Error;
 use tricord_fragment::trace::{ComparisonOp, ConditionValue, SpanCondition, SpanField};
-use tricord_proxy_engine::Error;
 
 /// Maximum number of conditions in one search.
 const MAX_CONDITIONS: usize = 64;

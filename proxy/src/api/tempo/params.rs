@@ -1,6 +1,6 @@
 //! Time ranges in requests to Tempo's API.
 
-use tricord_proxy_engine::Error;
+use tricord_engine::Error;
 
 use crate::api::context::RequestContext;
 

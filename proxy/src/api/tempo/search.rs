@@ -1,9 +1,9 @@
 //! Trace search, with TraceQL or the legacy parameter `tags`. `minDuration` and `maxDuration` apply to both.
 
 use axum::extract::State;
+use tricord_engine::Error;
+use tricord_engine::traceql::TraceSearchRequest;
 use tricord_fragment::trace::{SearchQuery, TraceqlSearch};
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::traceql::TraceSearchRequest;
 use tricord_traceql::ast::{Body, Stage};
 use tricord_traceql::value::parse_duration_literal;
 

@@ -6,9 +6,9 @@
 use prost::Message;
 use tonic::codec::CompressionEncoding;
 use tonic::{Request, Response, Status};
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::scatter::{MissingShard, describe_missing};
-use tricord_proxy_engine::traceql::{IncrementalSearch, TraceQueryExecutor, TraceSearchRequest};
+use tricord_engine::Error;
+use tricord_engine::scatter::{MissingShard, describe_missing};
+use tricord_engine::traceql::{IncrementalSearch, TraceQueryExecutor, TraceSearchRequest};
 
 use super::messages::{self, pb};
 use super::metrics::{MetricsQuery, sampling_notice};

@@ -2,11 +2,11 @@
 
 use tricord_correlation::CorrelationSession;
 use tricord_correlation::trace_completion::complete_trace;
+use tricord_engine::Error;
+use tricord_engine::resources::QueryResources;
+use tricord_engine::scatter::{MissingShard, describe_missing};
+use tricord_engine::traceql::{LoadedTrace, TraceQueryExecutor};
 use tricord_model::{SpanRecord, TraceId};
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::resources::QueryResources;
-use tricord_proxy_engine::scatter::{MissingShard, describe_missing};
-use tricord_proxy_engine::traceql::{LoadedTrace, TraceQueryExecutor};
 use tricord_trace_analysis::repair::repair_trace;
 
 use crate::api::context::RequestContext;

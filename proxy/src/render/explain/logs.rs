@@ -3,11 +3,11 @@
 use std::fmt::Write as _;
 
 use tricord_cluster_status::format_count;
+use tricord_engine::plan::logql::explain::LogRead;
 use tricord_fragment::FragmentStats;
 use tricord_logql::pipeline::SearchNeedle;
 use tricord_model::format_timestamp;
 use tricord_model::time_units::NANOS_PER_MS;
-use tricord_proxy_engine::plan::logql::explain::LogRead;
 
 use super::format_bytes;
 use super::subplans::ExplainScan;
@@ -61,11 +61,11 @@ fn format_needle(needle: &SearchNeedle) -> String {
 
 #[cfg(test)]
 mod tests {
+    use tricord_engine::execution_stats::ExecutionStats;
+    use tricord_engine::plan::logql::explain::StreamEstimate;
+    use tricord_engine::plan::tree::{ExecutionSite, PlanStep};
+    use tricord_engine::scatter::CallReport;
     use tricord_model::{NodeId, ShardId};
-    use tricord_proxy_engine::execution_stats::ExecutionStats;
-    use tricord_proxy_engine::plan::logql::explain::StreamEstimate;
-    use tricord_proxy_engine::plan::tree::{ExecutionSite, PlanStep};
-    use tricord_proxy_engine::scatter::CallReport;
 
     use super::super::{SubplanExplainOutput, render_subplans};
     use super::*;

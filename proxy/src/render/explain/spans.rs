@@ -1,9 +1,9 @@
 //! Describes span scans in `explain` output.
 
 use tricord_cluster_status::format_count;
+use tricord_engine::plan::traceql::{FullTraceReads, SpanRead};
 use tricord_fragment::FragmentStats;
 use tricord_model::format_timestamp;
-use tricord_proxy_engine::plan::traceql::{FullTraceReads, SpanRead};
 
 use super::format_bytes;
 use super::subplans::ExplainScan;

@@ -4,10 +4,10 @@
 use std::fmt::Write as _;
 
 use tricord_cluster_status::format_count;
+use tricord_engine::execution_stats::ExecutionStats;
+use tricord_engine::plan::tree::PlanStep;
+use tricord_engine::scatter::CallReport;
 use tricord_fragment::FragmentStats;
-use tricord_proxy_engine::execution_stats::ExecutionStats;
-use tricord_proxy_engine::plan::tree::PlanStep;
-use tricord_proxy_engine::scatter::CallReport;
 
 use super::{
     NodeAnnotations, format_bytes, format_call_target, format_cold_reads, format_duration, write_step,

@@ -2,9 +2,9 @@
 
 use opentelemetry_proto::tonic::trace::v1::Span;
 use tricord_api::types::trace_analysis::{RecordedException, SpanErrorMessage};
+use tricord_engine::Error;
+use tricord_engine::traceql::decode;
 use tricord_model::SpanRecord;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::traceql::decode;
 
 use super::spans::{string_attribute, truncate_string};
 

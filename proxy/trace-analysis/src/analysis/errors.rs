@@ -5,7 +5,7 @@ use std::collections::HashMap;
 
 use foldhash::fast::RandomState;
 use tricord_api::types::trace_analysis::{FailedOperation, FailedSpan, FailureReport};
-use tricord_proxy_engine::Error;
+use tricord_engine::Error;
 
 use super::TraceAnalyzer;
 use super::error_message::decode_error_message;

@@ -1,7 +1,7 @@
 //! Assembles the complete analysis of a trace.
 
 use tricord_api::types::trace_analysis::TraceAnalysis;
-use tricord_proxy_engine::Error;
+use tricord_engine::Error;
 
 use super::TraceAnalyzer;
 use super::anomalies::{list_async_spans, list_clock_shifts, list_links, list_lost_spans};

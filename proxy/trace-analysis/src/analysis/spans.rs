@@ -9,10 +9,10 @@ use foldhash::fast::RandomState;
 use opentelemetry_proto::tonic::common::v1::KeyValue;
 use opentelemetry_proto::tonic::common::v1::any_value::Value as Any;
 use opentelemetry_proto::tonic::resource::v1::Resource;
+use tricord_engine::Error;
+use tricord_engine::traceql::decode;
 use tricord_model::SpanRecord;
 use tricord_model::protobuf::{self, ProtoFields};
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::traceql::decode;
 use tricord_traceql::spans::{SERVICE_NAME, SpanHeader};
 use tricord_traceql::value::{Kind, Status};
 

@@ -1,9 +1,9 @@
 //! Gives a new ID to each server span that shares the ID of its client span, because trace viewers need distinct IDs.
 
 use foldhash::HashSet;
+use tricord_engine::merge::trace::read_header;
 use tricord_model::span_edit::SpanEdit;
 use tricord_model::{SpanRecord, agent_ids};
-use tricord_proxy_engine::merge::trace::read_header;
 use tricord_traceql::spans::{SpanHeader, find_parents};
 
 use super::INFERRED_PARENT;

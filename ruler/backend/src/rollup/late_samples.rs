@@ -8,12 +8,12 @@ use std::ops::Range;
 use std::time::Duration;
 
 use tokio::time::timeout;
+use tricord_engine::Error;
+use tricord_engine::promql::execute;
+use tricord_engine::scheduled_jobs::PeriodResult;
+use tricord_engine::series_reader::probe_metric_changes;
 use tricord_model::{Sample, SampleValue};
 use tricord_promql::value::EvalGrid;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::promql::execute;
-use tricord_proxy_engine::scheduled_jobs::PeriodResult;
-use tricord_proxy_engine::series_reader::probe_metric_changes;
 use tricord_rules::{
     EDIT_NOTICE, IncrementBalance, Increments, InputLedger, OLD_SAMPLES_NOTICE, RollupAggregator,
     RollupResult, samples_at_step,

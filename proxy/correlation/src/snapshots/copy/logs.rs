@@ -1,12 +1,12 @@
 //! Copies log lines and change events, one page at a time.
 
+use tricord_engine::Error;
+use tricord_engine::catalog::format_selector;
+use tricord_engine::logql::LogQueryExecutor;
+use tricord_engine::resources::QueryResources;
+use tricord_engine::write::{LogRecord, write_logs};
 use tricord_fragment::log::{LogCursor, LogLines, LogLinesQuery};
 use tricord_model::Labels;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::catalog::format_selector;
-use tricord_proxy_engine::logql::LogQueryExecutor;
-use tricord_proxy_engine::resources::QueryResources;
-use tricord_proxy_engine::write::{LogRecord, write_logs};
 
 use super::{CopyJob, TARGET_WRITE_BYTES};
 use crate::period::NANOS_PER_MS;

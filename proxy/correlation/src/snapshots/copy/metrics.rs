@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use tricord_engine::Error;
+use tricord_engine::lookup::list_exemplars;
+use tricord_engine::resources::QueryResources;
+use tricord_engine::series_reader::SeriesReader;
+use tricord_engine::write::write_series;
 use tricord_fragment::LabelQuery;
 use tricord_model::{Exemplar, Labels, Matcher, SeriesBatch, SeriesPoints};
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::lookup::list_exemplars;
-use tricord_proxy_engine::resources::QueryResources;
-use tricord_proxy_engine::series_reader::SeriesReader;
-use tricord_proxy_engine::write::write_series;
 
 use super::time_slices::TimeSlices;
 use super::{CopyJob, TARGET_WRITE_BYTES};

@@ -1,9 +1,9 @@
 //! Copies profiles, one time slice at a time.
 
+use tricord_engine::Error;
+use tricord_engine::profiles::read_profiles;
+use tricord_engine::write::write_profiles;
 use tricord_profile::{Profile, ProfileChunk, ProfileSelector};
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::profiles::read_profiles;
-use tricord_proxy_engine::write::write_profiles;
 
 use super::time_slices::TimeSlices;
 use super::{CopyJob, TARGET_WRITE_BYTES};

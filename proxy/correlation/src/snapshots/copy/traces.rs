@@ -6,12 +6,12 @@
 use std::collections::HashMap;
 
 use futures::{StreamExt, stream};
+use tricord_engine::Error;
+use tricord_engine::delete::delete_unchecked;
+use tricord_engine::traceql::TraceQueryExecutor;
+use tricord_engine::write::write_spans;
 use tricord_fragment::trace::TraceqlSearch;
 use tricord_model::{DeletionSpec, SpanRecord, TraceId};
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::delete::delete_unchecked;
-use tricord_proxy_engine::traceql::TraceQueryExecutor;
-use tricord_proxy_engine::write::write_spans;
 use tricord_series::StepGrid;
 use tricord_traceql::ast::{Body, Series};
 

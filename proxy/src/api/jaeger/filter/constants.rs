@@ -1,7 +1,7 @@
 //! The fields that Jaeger filters can refer to, and the parsing of constants in comparisons.
 
 use tricord_api::time::parse_rfc3339;
-use tricord_proxy_engine::Error;
+use tricord_engine::Error;
 use tricord_traceql::ast::Intrinsic;
 use tricord_traceql::value::{Kind, Status, Value, parse_duration_literal};
 

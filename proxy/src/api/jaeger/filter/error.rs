@@ -1,6 +1,6 @@
 //! The error for an invalid filter.
 
-use tricord_proxy_engine::Error;
+use tricord_engine::Error;
 
 pub(super) fn invalid_filter(reason: impl std::fmt::Display) -> Error {
     Error::invalid_parameter("filter", reason)

@@ -3,8 +3,8 @@
 //! A word is a run of Unicode letters, marks and digits. Any other character separates words. Matching is
 //! case-insensitive.
 
+use tricord_engine::Error;
 use tricord_model::compile_anchored;
-use tricord_proxy_engine::Error;
 
 use super::error::invalid_filter;
 

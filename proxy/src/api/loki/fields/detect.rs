@@ -5,11 +5,11 @@ use std::collections::hash_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use serde_json::{Value, json};
+use tricord_engine::Error;
 use tricord_fragment::log::{LogLine, LogLines};
 use tricord_logql::ast::{LogExpr, Parser, Stage};
 use tricord_logql::pipeline::{LabelCategory, Pipeline, PipelineInput, RequiredLabels, push_sanitized_name};
 use tricord_model::Labels;
-use tricord_proxy_engine::Error;
 
 use super::value_type::{FieldValueType, VALUE_TYPES};
 

@@ -16,8 +16,8 @@ use tokio::sync::mpsc;
 use tokio::time::{sleep, timeout};
 use tricord_api::Opaque;
 use tricord_api::types::logs::LogTailParams;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::resources::QueryResources;
+use tricord_engine::Error;
+use tricord_engine::resources::QueryResources;
 
 use super::checkpoint::TailCheckpoint;
 use super::poller::TailPoller;

@@ -7,15 +7,15 @@
 
 use std::time::{Duration, Instant};
 
+use tricord_engine::Error;
+use tricord_engine::logql::probe_log_changes;
+use tricord_engine::plan::logql::{self as plan, LogRange};
+use tricord_engine::resources::QueryResources;
 use tricord_fragment::changes::ShardPositions;
 use tricord_fragment::log::{LogCursor, LogLines, LogLinesQuery};
 use tricord_logql::ast::{Expr, LogExpr};
 use tricord_logql::parse;
 use tricord_model::MemberKind;
-use tricord_proxy_engine::Error;
-use tricord_proxy_engine::logql::probe_log_changes;
-use tricord_proxy_engine::plan::logql::{self as plan, LogRange};
-use tricord_proxy_engine::resources::QueryResources;
 use tricord_runtime::{TenantPermit, now_ms};
 
 use super::checkpoint::TailCheckpoint;

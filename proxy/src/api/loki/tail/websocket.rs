@@ -7,7 +7,7 @@ use axum::extract::ws::{CloseFrame, Message, WebSocket, WebSocketUpgrade, close_
 use axum::http::HeaderMap;
 use axum::response::{IntoResponse, Response};
 use tricord_auth::RevocationWatcher;
-use tricord_proxy_engine::Error;
+use tricord_engine::Error;
 
 use super::poller::TailPoller;
 use super::{POLL_INTERVAL, WRITE_TIMEOUT};

@@ -3,9 +3,9 @@
 use std::time::Instant;
 
 use tricord_api::types::sql::SqlStats;
-use tricord_proxy_engine::resources::QueryResources;
-use tricord_proxy_engine::scatter::describe_missing;
-use tricord_proxy_engine::{Error, QueryContext};
+use tricord_engine::resources::QueryResources;
+use tricord_engine::scatter::describe_missing;
+use tricord_engine::{Error, QueryContext};
 use tricord_proxy_sql::datafusion::arrow::record_batch::RecordBatch;
 use tricord_proxy_sql::output::{OutputFormat, ResultEncoder, split_batch};
 use tricord_proxy_sql::{QueryReport, SqlResult};

@@ -1,7 +1,7 @@
 //! The parameters of `/api/v1/sql`.
 
 use tricord_api::types::sql::SqlParams;
-use tricord_proxy_engine::Error;
+use tricord_engine::Error;
 use tricord_proxy_sql::SqlQuery;
 use tricord_proxy_sql::datafusion::common::ScalarValue;
 use tricord_proxy_sql::output::OutputFormat;
