@@ -122,7 +122,7 @@ const ROLE_SUBCRATES: &[(&str, &str, &[&str])] = &[
         &["api", "correlation", "metadata-client", "model", "profile", "promql", "engine", "runtime", "yaml"],
     ),
     (
-        "proxy-sql",
+        "sql-planner",
         "proxy",
         &[
             "model",
@@ -162,7 +162,7 @@ const ROLE_SUBCRATES: &[(&str, &str, &[&str])] = &[
         &["model", "series", "promql", "logql", "traceql", "fragment", "runtime", "remote-read", "yaml"],
     ),
     ("mcp", "proxy", &["api", "model", "runtime", "traceql"]),
-    ("postgres", "proxy", &["model", "runtime", "auth", "sql", "engine", "proxy-sql"]),
+    ("postgres", "proxy", &["model", "runtime", "auth", "sql", "engine", "sql-planner"]),
     ("ui", "proxy", &[]),
     ("ingest-types", "ingester", &["model", "wire"]),
     (
@@ -271,7 +271,7 @@ const ROOT_SUBCRATES: &[(&str, &[&str])] = &[
             "object-storage",
             "promql",
             "engine",
-            "proxy-sql",
+            "sql-planner",
             "ruler",
             "rules",
             "runtime",

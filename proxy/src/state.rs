@@ -54,7 +54,7 @@ pub struct Proxy(Arc<ProxyState>);
 struct ProxyState {
     engine: Arc<Engine>,
     #[cfg(feature = "sql")]
-    sql: Arc<tricord_proxy_sql::SqlEngine>,
+    sql: Arc<tricord_sql_planner::SqlEngine>,
     config: Config,
     metrics: ProxyMetrics,
     status: ClusterStatusCache,
@@ -93,12 +93,12 @@ impl Proxy {
         Ok(Self(Arc::new(ProxyState {
             #[cfg(feature = "sql")]
             sql: {
-                let settings = tricord_proxy_sql::SqlSettings {
+                let settings = tricord_sql_planner::SqlSettings {
                     max_rows: config.sql_max_rows,
                     max_spill_bytes: config.sql_max_spill_bytes.as_u64(),
                     spill_dir: deps.spill_dir,
                 };
-                Arc::new(tricord_proxy_sql::SqlEngine::new(
+                Arc::new(tricord_sql_planner::SqlEngine::new(
                     Arc::clone(&engine),
                     Arc::clone(&control_plane),
                     &settings,
@@ -190,7 +190,7 @@ impl Proxy {
     /// Returns the SQL engine, for clients in this process.
     #[cfg(feature = "sql")]
     #[must_use]
-    pub fn sql(&self) -> &Arc<tricord_proxy_sql::SqlEngine> {
+    pub fn sql(&self) -> &Arc<tricord_sql_planner::SqlEngine> {
         &self.0.sql
     }
 

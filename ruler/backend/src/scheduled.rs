@@ -66,7 +66,7 @@ impl ScheduledBackend for ProxyScheduledBackend {
 
     #[cfg(feature = "sql")]
     fn has_sums(&self, rule: &ScheduledRule) -> bool {
-        !tricord_proxy_sql::additive_columns(&rule.query).is_empty()
+        !tricord_sql_planner::additive_columns(&rule.query).is_empty()
     }
 
     #[cfg(feature = "sql")]

@@ -8,9 +8,9 @@ use anyhow::Context;
 use tricord_engine::scheduled_jobs::JobStore;
 use tricord_model::{ByteSize, Tenant};
 use tricord_object_storage::StorageLocation;
-use tricord_proxy_sql::{ScheduledJob, SqlEngine};
 use tricord_ruler::{Config, PeriodOutput};
 use tricord_rules::{ScheduledRule, SqlSink};
+use tricord_sql_planner::{ScheduledJob, SqlEngine};
 
 const NO_LOCATION: &str = "the server has no location for Parquet files; set rules.parquet_location";
 

@@ -18,8 +18,8 @@ use tricord_api::types::sql::{SqlParams, SqlResult};
 use tricord_engine::Error;
 use tricord_engine::scatter::describe_missing;
 use tricord_fragment::sql::SerializedPlan;
-use tricord_proxy_sql::output::OutputFormat;
 use tricord_runtime::fair_scheduler;
+use tricord_sql_planner::output::OutputFormat;
 
 use self::encoding::EncodedResult;
 use self::params::SqlRequest;

@@ -4,8 +4,8 @@ use bytes::Bytes;
 use tricord_correlation::tags::UploadCells;
 use tricord_engine::Error;
 use tricord_engine::resources::QueryResources;
-use tricord_proxy_sql::parquet_upload::ParquetUpload;
 use tricord_runtime::blocking;
+use tricord_sql_planner::parquet_upload::ParquetUpload;
 
 use crate::state::Proxy;
 

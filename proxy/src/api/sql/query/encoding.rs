@@ -6,10 +6,10 @@ use tricord_api::types::sql::SqlStats;
 use tricord_engine::resources::QueryResources;
 use tricord_engine::scatter::describe_missing;
 use tricord_engine::{Error, QueryContext};
-use tricord_proxy_sql::datafusion::arrow::record_batch::RecordBatch;
-use tricord_proxy_sql::output::{OutputFormat, ResultEncoder, split_batch};
-use tricord_proxy_sql::{QueryReport, SqlResult};
 use tricord_runtime::blocking_when;
+use tricord_sql_planner::datafusion::arrow::record_batch::RecordBatch;
+use tricord_sql_planner::output::{OutputFormat, ResultEncoder, split_batch};
+use tricord_sql_planner::{QueryReport, SqlResult};
 
 use super::params::SqlRequest;
 use crate::api::reply::to_json;

@@ -2,9 +2,9 @@
 
 use tricord_api::types::sql::SqlParams;
 use tricord_engine::Error;
-use tricord_proxy_sql::SqlQuery;
-use tricord_proxy_sql::datafusion::common::ScalarValue;
-use tricord_proxy_sql::output::OutputFormat;
+use tricord_sql_planner::SqlQuery;
+use tricord_sql_planner::datafusion::common::ScalarValue;
+use tricord_sql_planner::output::OutputFormat;
 
 /// Maximum number of `param_NAME` parameters.
 const MAX_BOUND_PARAMETERS: usize = 1000;

@@ -6,9 +6,9 @@ use bytes::BytesMut;
 use jiff::tz::TimeZone;
 use pgwire::messages::data::{DataRow, FieldDescription, RowDescription};
 use tricord_engine::scatter::describe_missing;
-use tricord_proxy_sql::SqlResult;
-use tricord_proxy_sql::datafusion::arrow::datatypes::Schema;
-use tricord_proxy_sql::datafusion::arrow::record_batch::RecordBatch;
+use tricord_sql_planner::SqlResult;
+use tricord_sql_planner::datafusion::arrow::datatypes::Schema;
+use tricord_sql_planner::datafusion::arrow::record_batch::RecordBatch;
 
 use crate::cancel::CancelReceiver;
 use crate::error::{Error, Result, sqlstate};

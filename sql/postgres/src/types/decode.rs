@@ -1,11 +1,11 @@
 //! Decodes bound parameters from PostgreSQL's text and binary formats. Errors are the reason as text.
 
 use jiff::tz::TimeZone;
-use tricord_proxy_sql::datafusion::arrow::datatypes::{DataType, IntervalMonthDayNano, TimeUnit};
-use tricord_proxy_sql::datafusion::scalar::ScalarValue;
 use tricord_sql::postgres::SqlType;
 use tricord_sql::postgres::array::parse_array;
 use tricord_sql::postgres::time::parse_value;
+use tricord_sql_planner::datafusion::arrow::datatypes::{DataType, IntervalMonthDayNano, TimeUnit};
+use tricord_sql_planner::datafusion::scalar::ScalarValue;
 
 use super::{BaseType, EPOCH_OFFSET_DAYS, EPOCH_OFFSET_US, PgType, UTC, numeric};
 

@@ -8,8 +8,8 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout, timeout_at};
 use tricord_auth::Authenticator;
-use tricord_proxy_sql::SqlEngine;
 use tricord_runtime::{FairScheduler, Metrics, Shutdown, TenantSemaphore, fair_scheduler};
+use tricord_sql_planner::SqlEngine;
 
 use crate::cancel::CancelRegistry;
 use crate::error::{Error, Result, sqlstate};

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use jiff::tz::TimeZone;
 use parking_lot::{Mutex, MutexGuard};
-use tricord_proxy_sql::SettingStore;
 use tricord_sql::postgres::zone::parse_zone;
+use tricord_sql_planner::SettingStore;
 
 use crate::error::{Error, Result, sqlstate};
 

@@ -5,19 +5,19 @@ use std::sync::Arc;
 
 use bytes::{BufMut, BytesMut};
 use jiff::tz::TimeZone;
-use tricord_proxy_sql::datafusion::arrow::array::{Array, ArrayRef, AsArray, ListArray, StringViewArray};
-use tricord_proxy_sql::datafusion::arrow::compute::{CastOptions, cast_with_options};
-use tricord_proxy_sql::datafusion::arrow::datatypes::{
+use tricord_sql::postgres::number::{float_text, real_text};
+use tricord_sql::postgres::time::{format_interval, format_time, format_timestamp, justify_hours};
+use tricord_sql_planner::datafusion::arrow::array::{Array, ArrayRef, AsArray, ListArray, StringViewArray};
+use tricord_sql_planner::datafusion::arrow::compute::{CastOptions, cast_with_options};
+use tricord_sql_planner::datafusion::arrow::datatypes::{
     DataType, Date32Type, Float32Type, Float64Type, Int16Type, Int32Type, Int64Type, IntervalMonthDayNano,
     IntervalMonthDayNanoType, Time64MicrosecondType, TimeUnit, TimestampMicrosecondType, UInt32Type,
 };
-use tricord_proxy_sql::datafusion::arrow::error::ArrowError;
-use tricord_proxy_sql::datafusion::arrow::temporal_conversions::{
+use tricord_sql_planner::datafusion::arrow::error::ArrowError;
+use tricord_sql_planner::datafusion::arrow::temporal_conversions::{
     date32_to_datetime, timestamp_us_to_datetime,
 };
-use tricord_proxy_sql::datafusion::arrow::util::display::{ArrayFormatter, FormatOptions};
-use tricord_sql::postgres::number::{float_text, real_text};
-use tricord_sql::postgres::time::{format_interval, format_time, format_timestamp, justify_hours};
+use tricord_sql_planner::datafusion::arrow::util::display::{ArrayFormatter, FormatOptions};
 
 use super::{BaseType, EPOCH_OFFSET_DAYS, EPOCH_OFFSET_US, PgType, numeric};
 use crate::error::{Error, Result, sqlstate};

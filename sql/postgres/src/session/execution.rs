@@ -7,7 +7,7 @@ use jiff::tz::TimeZone;
 use pgwire::messages::data::DataRow;
 use pgwire::messages::extendedquery::PortalSuspended;
 use pgwire::messages::response::{CommandComplete, EmptyQueryResponse, TransactionStatus};
-use tricord_proxy_sql::datafusion::arrow::array::{ArrayRef, StringArray};
+use tricord_sql_planner::datafusion::arrow::array::{ArrayRef, StringArray};
 
 use super::Session;
 use crate::command::{Command, CursorDeclaration};

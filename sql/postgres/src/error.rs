@@ -5,8 +5,8 @@ use std::io;
 use pgwire::error::PgWireError;
 use tricord_auth::LoginError;
 use tricord_engine::{Error as EngineError, ErrorKind};
-use tricord_proxy_sql::SqlError;
-use tricord_proxy_sql::datafusion::arrow::error::ArrowError;
+use tricord_sql_planner::SqlError;
+use tricord_sql_planner::datafusion::arrow::error::ArrowError;
 
 /// The SQLSTATE codes in use, under PostgreSQL's condition names.
 pub(crate) mod sqlstate {

@@ -5,9 +5,9 @@ use std::sync::Arc;
 
 use tricord_auth::Authenticator;
 use tricord_engine::QueryContext;
-use tricord_proxy_sql::datafusion::scalar::ScalarValue;
-use tricord_proxy_sql::{PostgresSession, QueryDescription, SqlEngine, SqlQuery, SqlResult};
 use tricord_runtime::now_ms;
+use tricord_sql_planner::datafusion::scalar::ScalarValue;
+use tricord_sql_planner::{PostgresSession, QueryDescription, SqlEngine, SqlQuery, SqlResult};
 
 use crate::error::Result;
 use crate::settings::{DEFAULT_TIME_ZONE, PARTIAL_RESPONSE, PUSHDOWN, SharedSettings};

@@ -4,7 +4,7 @@ pub(crate) mod decode;
 pub(crate) mod encode;
 mod numeric;
 
-use tricord_proxy_sql::datafusion::arrow::datatypes::{DataType, IntervalUnit, TimeUnit};
+use tricord_sql_planner::datafusion::arrow::datatypes::{DataType, IntervalUnit, TimeUnit};
 
 /// The binary format counts from 2000-01-01 instead of 1970-01-01.
 const EPOCH_OFFSET_DAYS: i32 = 10_957;
