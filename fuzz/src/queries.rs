@@ -42,10 +42,10 @@ const TAG_TABLES: [&str; 3] = [
 ];
 
 const STACK_TRACES: [&str; 4] = [
-    include_str!("../../proxy/trace-analysis/fixtures/stack_traces/java.txt"),
-    include_str!("../../proxy/trace-analysis/fixtures/stack_traces/node.txt"),
-    include_str!("../../proxy/trace-analysis/fixtures/stack_traces/python.txt"),
-    include_str!("../../proxy/trace-analysis/fixtures/stack_traces/rust.txt"),
+    include_str!("../../analysis/traces/fixtures/stack_traces/java.txt"),
+    include_str!("../../analysis/traces/fixtures/stack_traces/node.txt"),
+    include_str!("../../analysis/traces/fixtures/stack_traces/python.txt"),
+    include_str!("../../analysis/traces/fixtures/stack_traces/rust.txt"),
 ];
 
 const PROMQL: [&str; 9] = [

@@ -16,7 +16,7 @@ use crate::faults::oracle::now_ms;
 const PATH: &str = "/api/v1/correlate";
 const CHECKOUT_ALERT: &str =
     r#"{alertname="Slow", job="shop/checkout", deployment_environment_name="production"}"#;
-const STACK_TRACE: &str = include_str!("../../proxy/trace-analysis/fixtures/stack_traces/python.txt");
+const STACK_TRACE: &str = include_str!("../../analysis/traces/fixtures/stack_traces/python.txt");
 
 type Parameters = Vec<(&'static str, String)>;
 

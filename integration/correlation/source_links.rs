@@ -7,7 +7,7 @@ use tricord_testkit::{SingleProcess, SpanKind, TestSpan, now_ns, otlp_attributes
 use crate::BINARY;
 use crate::traces::apis::TRACE_ID;
 
-const STACK_TRACE: &str = include_str!("../../proxy/trace-analysis/fixtures/stack_traces/python.txt");
+const STACK_TRACE: &str = include_str!("../../analysis/traces/fixtures/stack_traces/python.txt");
 
 /// Returns the failed span number `depth` in a chain of calls, with its resource.
 fn failed_span(depth: u64, start_ns: u64, resource: &[(&str, &str)]) -> Value {
