@@ -243,7 +243,7 @@ const ROOT_SUBCRATES: &[(&str, &[&str])] = &[
     ),
     ("sessions", &["api", "auth", "metadata-client", "model", "proxy", "runtime", "wire"]),
     (
-        "setup",
+        "stored-config",
         &[
             "api",
             "auth",

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use tokio::sync::watch;
 use tricord_ingester::{Ingester, ScrapeConfig, Scraper, TargetRegistry, publish_pushed_groups};
 use tricord_metadata_client::NodeAddress;
-use tricord_setup::StoredScrapeJobs;
+use tricord_stored_config::StoredScrapeJobs;
 
 use crate::config::ScrapeConfigFile;
 use crate::server::operator::{self, MonitorParser};

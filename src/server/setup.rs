@@ -7,7 +7,7 @@ use axum::Router;
 use tricord_alertmanager::AlertSender;
 use tricord_metadata_client::ClusterHandle;
 use tricord_notifications::Notifier;
-use tricord_setup::{SecretKeyFile, StoredReceivers, StoredScrapeJobs};
+use tricord_stored_config::{SecretKeyFile, StoredReceivers, StoredScrapeJobs};
 
 use crate::config::Settings;
 use crate::server::process::ProcessContext;
@@ -77,8 +77,11 @@ impl StoredSetup {
             unusable_receivers,
             is_loaded,
         ));
-        let routes =
-            tricord_setup::routes(Arc::clone(&receivers), Arc::clone(&self.scrape_jobs), notifier_routes);
+        let routes = tricord_stored_config::routes(
+            Arc::clone(&receivers),
+            Arc::clone(&self.scrape_jobs),
+            notifier_routes,
+        );
 
         let shutdown = process.frontend_shutdown.clone();
         process.spawn_frontend(async move {
