@@ -3,7 +3,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tricord_http_server::CorsPolicy;
-use tricord_ingester_stages::{LimitsConfig, UtcOffset};
+use tricord_ingest_processing::{LimitsConfig, UtcOffset};
 use tricord_model::{ByteSize, HumanDuration, METRIC_NAME};
 use tricord_profile::MAX_STACK_DEPTH;
 

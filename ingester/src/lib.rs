@@ -4,7 +4,7 @@
 //! A write passes through these stages:
 //!
 //! 1. `receive` implements the protocols.
-//! 2. The crate `tricord_ingester_stages` decodes the data, applies rules and limits, and splits it by shard. `ha`
+//! 2. The crate `tricord_ingest_processing` decodes the data, applies rules and limits, and splits it by shard. `ha`
 //!    deduplicates HA pairs after decoding.
 //! 3. `forward` sends the batches and waits for acknowledgements.
 //!
@@ -39,8 +39,8 @@ mod server;
 mod testing;
 mod usage;
 
+use tricord_ingest_processing::{label_cache, limits, log_rules, route, write_rules};
 use tricord_ingest_types::{error, outcome};
-use tricord_ingester_stages::{label_cache, limits, log_rules, route, write_rules};
 
 pub use config::Config;
 pub use decode::DecodedRequest;
@@ -55,6 +55,6 @@ pub use receive::{
 };
 pub use scrape::Scraper;
 pub use server::{IngesterListeners, run};
+pub use tricord_ingest_processing::{LimitsConfig, TenantLimits, UtcOffset, decode, translate};
 pub use tricord_ingest_types::{Error, Rejections, WriteOutcome, WrittenCounts};
-pub use tricord_ingester_stages::{LimitsConfig, TenantLimits, UtcOffset, decode, translate};
 pub use tricord_scrape_targets::{ScrapeConfig, ScrapeJob, TargetRegistry};

@@ -166,7 +166,7 @@ const ROLE_SUBCRATES: &[(&str, &str, &[&str])] = &[
     ("ui", "proxy", &[]),
     ("ingest-types", "ingester", &["model", "wire"]),
     (
-        "ingester-stages",
+        "ingest-processing",
         "ingester",
         &[
             "agent-protocols",
