@@ -50,13 +50,13 @@ build: deps ## builds the optimized binary, for deployments and measurements
 build-dist:
 	@ROCKSDB_COMPILE=1 scripts/install-deps.sh build
 	ROCKSDB_COMPILE=1 CARGO_BUILD_JOBS=$$(. scripts/environment.sh && build_jobs) \
-		TRICORD_COMMIT="$(COMMIT)" cargo build --profile dist --locked --package tricord
+		TRICORD_COMMIT="$(COMMIT)" cargo build --release --locked --package tricord
 
-package: check-version build-dist ## builds a fully optimized Debian package and tarball, the Helm chart, an SBOM and checksums in dist/
+package: check-version build-dist ## builds a Debian package and tarball, the Helm chart, an SBOM and checksums in dist/
 	@scripts/install-deps.sh package
-	TRICORD="$(CARGO_TARGET_DIR)/dist/tricord" deploy/packages/make.sh
+	TRICORD="$(CARGO_TARGET_DIR)/release/tricord" deploy/packages/make.sh
 
-image: ## builds a fully optimized container image with Docker (IMAGE=tricord:VERSION)
+image: ## builds a container image with Docker (IMAGE=tricord:VERSION)
 	docker build --build-arg TRICORD_COMMIT="$(COMMIT)" --tag "$(IMAGE)" --file deploy/Dockerfile .
 
 image-archive: image ## builds the container image, checks that it starts, and saves it in dist/ for `docker load`
@@ -149,7 +149,7 @@ lint: check-version ui-deps ruff-deps deps ## checks formatting, clippy (warning
 	$(UI_NPM) run lint
 	$(RUFF) format --check
 	$(RUFF) check
-	$(SHELLCHECK) scripts/build-plan.sh scripts/configure-cargo.sh scripts/reuse-build.sh scripts/*-wrapper.sh scripts/environment.sh scripts/test*.sh scripts/actionlint.sh scripts/check-version.sh deploy/packages/*.sh deploy/tests/kubernetes.sh deploy/tests/in-node.sh
+	$(SHELLCHECK) scripts/build-plan.sh scripts/configure-cargo.sh scripts/*-wrapper.sh scripts/environment.sh scripts/test*.sh scripts/actionlint.sh scripts/check-version.sh deploy/packages/*.sh deploy/tests/kubernetes.sh deploy/tests/in-node.sh
 	@scripts/actionlint.sh
 	cargo clippy --locked --workspace --all-targets -- -D warnings
 	@scripts/deny.sh

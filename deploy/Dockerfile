@@ -12,7 +12,7 @@ ARG TRICORD_COMMIT=unknown
 RUN --mount=type=cache,target=/usr/local/cargo/registry \
     --mount=type=cache,target=/cache \
     TRICORD_CACHE=/cache TRICORD_UI_REQUIRED=1 make build-dist COMMIT="$TRICORD_COMMIT" \
-    && deploy/packages/stage.sh /cache/target/dist/tricord /staged
+    && deploy/packages/stage.sh /cache/target/release/tricord /staged
 
 FROM debian:bookworm-slim
 RUN apt-get update \
