@@ -7,7 +7,6 @@ use tricord_fragment::log::LogLinesQuery;
 use tricord_model::downsampling::{RESOLUTION_NOTICE, format_interval};
 use tricord_model::time_units::NANOS_PER_MS;
 use tricord_model::{DeletionSpec, DeletionTarget, Tenant};
-use tricord_routing::PROFILE_DELETES_FORMAT_LEVEL;
 use tricord_runtime::now_ms;
 
 use crate::delete_command::delete_in_shards;
@@ -144,10 +143,6 @@ pub async fn delete(engine: &Engine, tenant: &Tenant, deletion: &DeletionSpec) -
     check(engine, tenant, deletion).await?;
 
     if deletion.deletes_profiles {
-        if engine.scatter().cluster().map().format_level < PROFILE_DELETES_FORMAT_LEVEL {
-            let message = "cannot delete profiles until all nodes are upgraded; see `tricord cluster status`";
-            return Err(Error::Unavailable(message.to_owned()));
-        }
         return delete_and_record(engine, tenant, deletion).await;
     }
 

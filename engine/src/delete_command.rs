@@ -10,8 +10,7 @@ use bytes::Bytes;
 use tokio::time::Instant;
 use tricord_metadata_client::DeleteCommand;
 use tricord_model::codec::Writer;
-use tricord_model::{DeletionSpec, MatchOp, ShardId, Tenant, compile_anchored};
-use tricord_routing::LITERAL_SETS_FORMAT_LEVEL;
+use tricord_model::{DeletionSpec, ShardId, Tenant};
 use tricord_wire::{Error as WireError, ErrorKind as WireKind};
 
 use crate::engine::Engine;
@@ -20,18 +19,6 @@ use crate::scatter::format_shards;
 
 /// Upper limit on the timeout of a delete.
 const MAX_DELETE_TIMEOUT: Duration = Duration::from_secs(30);
-/// A list of literals in a query of this length always fits in the automaton of an earlier release.
-const MAX_QUERY_BYTES_DURING_UPGRADE: usize = 48 << 10;
-
-/// Returns whether an earlier release can apply a deletion. It compiles a list of literals like any other pattern.
-fn suits_earlier_release(deletion: &DeletionSpec) -> bool {
-    let matchers = deletion.selectors.iter().flatten();
-    let mut patterns = matchers.filter(|matcher| matches!(matcher.op, MatchOp::Regex | MatchOp::NotRegex));
-    let mut queries = deletion.log_query.iter().chain(&deletion.pin_query);
-
-    patterns.all(|matcher| compile_anchored(&matcher.value).is_ok())
-        && queries.all(|query| query.len() <= MAX_QUERY_BYTES_DURING_UPGRADE)
-}
 
 /// Applies `deletion` on the shards that `is_selected` accepts, given a shard and the number of shards.
 pub(crate) async fn delete_in_shards(
@@ -40,10 +27,6 @@ pub(crate) async fn delete_in_shards(
     deletion: &DeletionSpec,
     is_selected: impl Fn(ShardId, u32) -> bool + Send,
 ) -> Result<(), Error> {
-    if tenant.is_archive() && !engine.supports_archives() {
-        return Ok(());
-    }
-
     let cluster = engine.scatter().cluster();
     let deadline = Instant::now() + engine.settings().query_timeout.min(MAX_DELETE_TIMEOUT);
 
@@ -57,12 +40,6 @@ pub(crate) async fn delete_in_shards(
     }
 
     let map = cluster.map_with_shards(deadline).await?;
-    if map.format_level < LITERAL_SETS_FORMAT_LEVEL && !suits_earlier_release(deletion) {
-        let message =
-            "a pattern or query is too long until all nodes are upgraded; split it into several requests";
-        return Err(Error::BadData(message.to_owned()));
-    }
-
     let mut parts: Vec<_> = map.shards.iter().map(|config| (config.shard, Bytes::new())).collect();
     parts.retain(|(shard, _)| is_selected(*shard, map.shard_count()));
 

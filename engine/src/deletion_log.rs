@@ -30,10 +30,6 @@ fn open(engine: &Engine) -> Result<Journal<'_>, Error> {
 /// [`Error::Unavailable`] if the journal's shard is missing.
 #[tricord_runtime::boxed_future]
 pub async fn record(engine: &Engine, tenant: &Tenant, target: &DeletionTarget) -> Result<(), Error> {
-    if !engine.supports_archives() {
-        return Ok(());
-    }
-
     let journal = open(engine)?;
     let RecordedDeletion { time_ms, tenant, spec } = RecordedDeletion::new(now_ms(), tenant, target);
     let mut entry = JournalEntry { time_ms, body: format!("{tenant} {spec}").into() };

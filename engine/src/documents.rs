@@ -33,7 +33,7 @@ use crate::plan::target::ScrapeTarget;
 use crate::resources::MAX_INLINE_MERGE_BYTES;
 use crate::scatter::{ReplicaSelection, ScatterResult, ShardSelection};
 use crate::tenant_fanout::fetch;
-use crate::write::{LogRecord, wait_until_writable, write_logs_in_context};
+use crate::write::{LogRecord, write_logs_in_context};
 
 /// Maximum size of a document's body.
 pub const MAX_DOCUMENT_BYTES: usize = 4 << 20;
@@ -94,7 +94,6 @@ pub async fn put(
     }
 
     let collection = DocumentCollection::new(engine, context, kind)?;
-    wait_until_writable(engine, &collection.archive).await?;
     let documents = collection.list_versions().await?;
     let versions = documents.get(name).map_or(&[][..], Vec::as_slice);
     if versions.is_empty() && documents.len() >= MAX_DOCUMENTS {

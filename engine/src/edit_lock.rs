@@ -49,8 +49,8 @@ pub fn check_precondition(precondition: &Precondition, current: Option<ETag>) ->
 
 /// Runs `edit` while it holds the lock on the tenant's documents of a kind. `edit` must check `precondition`.
 ///
-/// Without a metadata quorum, and during an upgrade, an unconditional edit runs without the lock. An operator
-/// can then still roll back a harmful change.
+/// Without a metadata quorum, an unconditional edit runs without the lock. An operator can then still roll back a
+/// harmful change.
 ///
 /// # Errors
 /// [`Error::Unavailable`] if the lock is unavailable or the edit times out, and the errors of `edit`.

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use parking_lot::RwLock;
 use tricord_metadata_client::ClusterHandle;
 use tricord_model::Tenant;
-use tricord_routing::{ARCHIVES_FORMAT_LEVEL, ZERO_BUCKET_FORMAT_LEVEL};
 use tricord_runtime::MemoryBudget;
 
 use crate::admission::AdmissionLimit;
@@ -135,17 +134,6 @@ impl Engine {
             .acquire(Tenant::owner_in(&tenants), context.max_concurrent, context.deadline)
             .await?;
         Ok(QueryResources::new(permit))
-    }
-
-    /// Returns whether all data nodes can store archives. Until then, no archive has data.
-    pub(crate) fn supports_archives(&self) -> bool {
-        self.scatter.cluster().map().format_level >= ARCHIVES_FORMAT_LEVEL
-    }
-
-    /// Returns whether all data nodes apply the TraceQL hint `zero_bucket`. Older releases ignore it.
-    #[must_use]
-    pub fn supports_zero_bucket(&self) -> bool {
-        self.scatter.cluster().map().format_level >= ZERO_BUCKET_FORMAT_LEVEL
     }
 
     pub(crate) fn document_cache(&self) -> &DocumentCache {

@@ -15,7 +15,7 @@ use tricord_fragment::trace::{
 use tricord_model::{
     DeletionSpec, DeletionTarget, NodeId, ShardId, SpanRecord, Tenant, TraceId, escape_regexp, protobuf,
 };
-use tricord_routing::{NodeRole, STORE_FORMAT_LEVEL, trace_shard};
+use tricord_routing::{NodeRole, trace_shard};
 use tricord_runtime::now_ms;
 use tricord_traceql::spans::SERVICE_NAME;
 use tricord_wire::proto::datanode::{NodeStatusRequest, NodeStatusResponse};
@@ -73,15 +73,9 @@ pub struct ClusterErasureProgress {
 /// Checks that `tenant` can erase `selection`.
 ///
 /// # Errors
-/// [`Error::Unavailable`] if the cluster is not fully upgraded, and [`Error::BadData`] if a query mentions a tag
-/// or the cluster label.
+/// [`Error::BadData`] if a query mentions a tag or the cluster label.
 #[tricord_runtime::boxed_future]
 pub async fn check(engine: &Engine, tenant: &Tenant, selection: &TraceSelection) -> Result<(), Error> {
-    if engine.scatter().cluster().map().format_level < STORE_FORMAT_LEVEL {
-        let message = "cannot erase traces until all nodes are upgraded; see `tricord cluster status`";
-        return Err(Error::Unavailable(message.to_owned()));
-    }
-
     // Like the query of a pin, this one is compared with stored attributes only.
     let TraceSelection::Query { query, .. } = selection else { return Ok(()) };
     let pin = DeletionSpec { pin_query: Some(query.clone()), ..DeletionSpec::default() };

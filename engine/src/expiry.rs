@@ -6,7 +6,6 @@ use std::time::Duration;
 use futures::future::join_all;
 use tricord_metadata_client::ClusterHandle;
 use tricord_model::NodeId;
-use tricord_routing::STORE_FORMAT_LEVEL;
 use tricord_wire::proto::datanode::{FlushRequest, NodeStatusRequest, ReplicaStatus};
 
 use crate::error::Error;
@@ -17,8 +16,8 @@ use crate::error::Error;
 /// [`Error::Unavailable`] with the shards that may not be confirmed. The other shards stay confirmed.
 pub async fn confirm(cluster: &ClusterHandle, timeout: Duration) -> Result<(), Error> {
     let map = cluster.map();
-    if map.shards.is_empty() || map.format_level < STORE_FORMAT_LEVEL {
-        let message = "cannot confirm expiry until the cluster is initialized and all nodes are upgraded";
+    if map.shards.is_empty() {
+        let message = "cannot confirm expiry until the cluster is initialized";
         return Err(Error::Unavailable(message.to_owned()));
     }
 
@@ -84,7 +83,7 @@ mod tests {
             in_sync: Vec::new(),
             joining: Vec::new(),
         };
-        let map = ShardMap { shards: vec![config], format_level: STORE_FORMAT_LEVEL, ..ShardMap::default() };
+        let map = ShardMap { shards: vec![config], ..ShardMap::default() };
 
         let error = confirm(&ClusterHandle::fixed(map), Duration::from_secs(1)).await.unwrap_err();
         assert!(error.to_string().contains("shards [0]: no serving primary"), "{error}");

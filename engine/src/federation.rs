@@ -76,7 +76,7 @@ pub(crate) fn is_federated(body: &FragmentBody) -> bool {
     foreign_kind(body).is_some() || needs_tricord(body)
 }
 
-/// Returns whether only Tricord members can run `body`. Members of earlier releases reject these fragments.
+/// Returns whether only Tricord members can run `body`.
 pub(crate) fn needs_tricord(body: &FragmentBody) -> bool {
     use FragmentBody as B;
     matches!(body, B::Sql(_) | B::Profiles(_) | B::Catalog(_) | B::OperationStats(_))

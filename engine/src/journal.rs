@@ -28,7 +28,7 @@ use crate::plan::target::ScrapeTarget;
 use crate::resources::MAX_INLINE_MERGE_BYTES;
 use crate::scatter::{ReplicaSelection, ShardSelection};
 use crate::tenant_fanout::fetch;
-use crate::write::{LogRecord, wait_until_writable, write_logs_in_context};
+use crate::write::{LogRecord, write_logs_in_context};
 
 /// Maximum size of an entry's body. Writers must enforce it.
 pub const MAX_ENTRY_BYTES: usize = 4 << 20;
@@ -109,11 +109,9 @@ impl<'a> Journal<'a> {
     /// Returns the highest timestamp in a stream that is less than `before_ms`.
     ///
     /// # Errors
-    /// [`Error::Unavailable`] if the shard is missing or the cluster does not support archives yet.
+    /// [`Error::Unavailable`] if the shard is missing.
     #[tricord_runtime::boxed_future]
     pub async fn last_time_ms(&self, stream: &str, before_ms: i64) -> Result<Option<i64>, Error> {
-        // Archives read as empty until the format level is known to support them.
-        wait_until_writable(self.engine, &self.archive).await?;
         Ok(self.fetch_entries(stream, 0..before_ms, 1, false).await?.first().map(|entry| entry.time_ms))
     }
 

@@ -65,7 +65,6 @@ pub async fn execute(
     let shards = match &body {
         FragmentBody::TraceById(query) => ShardSelection::Trace(TraceId(query.trace_id)),
         FragmentBody::Sql(fragment) => {
-            sql::check_cluster_label(engine, &fragment.scan)?;
             sql::single_trace(&fragment.scan).map_or(ShardSelection::All, ShardSelection::Trace)
         }
         FragmentBody::Promql(fragment) => {

@@ -10,7 +10,6 @@ use std::num::NonZeroUsize;
 use tricord_fragment::operation_stats::{OperationStats, OperationStatsQuery};
 use tricord_fragment::trace::TraceqlSeries;
 use tricord_fragment::{FragmentBody, Partial};
-use tricord_routing::OPERATION_STATS_FORMAT_LEVEL;
 
 use crate::cluster_name::ClusterName;
 use crate::context::QueryContext;
@@ -40,8 +39,8 @@ pub struct SampledOperations {
 /// spans in total. A summary is never a sample. The result holds no permit.
 ///
 /// # Errors
-/// [`Error::Execution`] if the query exceeds a limit or a data node does not support it. Also fails if it times
-/// out, or if a shard is missing and partial results are not allowed.
+/// [`Error::Execution`] if the query exceeds a limit. Also fails if it times out, or if a shard is missing and
+/// partial results are not allowed.
 #[tricord_runtime::boxed_future]
 pub async fn read_operations(
     engine: &Engine,
@@ -49,11 +48,7 @@ pub async fn read_operations(
     query: OperationStatsQuery,
     max_spans: u64,
 ) -> Result<LookupResult<Vec<SampledOperations>>, Error> {
-    let map = engine.scatter().cluster().map();
-    if map.format_level < OPERATION_STATS_FORMAT_LEVEL {
-        return Err(Error::Execution("not all data nodes have been upgraded yet".to_owned()));
-    }
-    let shard_count = map.shards.len().max(1);
+    let shard_count = engine.scatter().cluster().map().shards.len().max(1);
 
     let _permit = engine.admit(context).await?;
     let read = async |stride: usize, is_estimate: bool| {

@@ -26,7 +26,7 @@ use crate::lookup::LookupResult;
 use crate::plan::virtual_label::CLUSTER_LABEL;
 use crate::resources::MAX_INLINE_MERGE_BYTES;
 use crate::scatter::{MissingShard, ReplicaSelection, ShardSelection};
-use crate::tenant_fanout::{explain_rejection, fetch};
+use crate::tenant_fanout::fetch;
 use cumulative::warn_if_cumulative;
 
 pub use parse::{parse_matchers, parse_query, parse_span_id, parse_trace_id};
@@ -49,9 +49,8 @@ const TREE_MERGE_FACTOR: usize = 3;
 /// empty. Series that have none of these labels are omitted.
 ///
 /// # Errors
-/// [`Error::BadData`] if the query is invalid or has several tenants. [`Error::Unavailable`] if a data node
-/// does not support profiles, or if a shard is missing and partial results are not allowed. Also fails if the
-/// query exceeds a limit or times out.
+/// [`Error::BadData`] if the query is invalid or has several tenants. [`Error::Unavailable`] if a shard is
+/// missing and partial results are not allowed. Also fails if the query exceeds a limit or times out.
 #[tricord_runtime::boxed_future]
 pub async fn list_series(
     engine: &Engine,
@@ -312,9 +311,8 @@ async fn run_query<T: Send + 'static>(
     };
 
     let mut resources = engine.admit(context).await?;
-    let scattered = fetch(engine, context, ShardSelection::All, replicas, FragmentBody::Profiles(query))
-        .await
-        .map_err(|error| explain_rejection("profiles", error))?;
+    let scattered =
+        fetch(engine, context, ShardSelection::All, replicas, FragmentBody::Profiles(query)).await?;
     resources.join(scattered.resources);
     let missing = context.check_missing(scattered.missing)?;
 

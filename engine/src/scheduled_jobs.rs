@@ -24,8 +24,6 @@ const PROGRESS_STREAM: &str = "progress";
 const LATE_RUN_STREAM: &str = "late-run";
 /// The stream with an entry for each time that the retention was shortened.
 const SHORTENED_STREAM: &str = "retention-shortened";
-/// The grace period to assume for data nodes of release 0.2.0, which do not report theirs.
-const DEFAULT_GRACE_MS: i64 = 86_400_000;
 const DOCUMENT_KIND: &str = "scheduled";
 /// Expired entries are deleted only once they span this time, which conserves the shard's tombstones.
 const DELETE_INTERVAL_MS: i64 = 86_400_000;
@@ -283,7 +281,7 @@ pub async fn read_expiry_clock(engine: &Engine, context: &QueryContext) -> Resul
         .await
         .map_err(|_| unavailable())??;
     let now_ms = status.expiry_time_ms.unwrap_or(i64::MAX).min(tricord_runtime::now_ms());
-    Ok((now_ms, status.retention_grace_ms.unwrap_or(DEFAULT_GRACE_MS)))
+    Ok((now_ms, status.retention_grace_ms()))
 }
 
 async fn expire_job(

@@ -6,7 +6,6 @@ use tricord_fragment::changes::{ChangeProbe, ChangeSummary, ShardPositions};
 use tricord_fragment::{FragmentBody, LabelQuery};
 use tricord_model::time_units::HOUR_MS;
 use tricord_model::{Labels, SeriesPoints, Signal, TagMapping};
-use tricord_routing::CHANGE_PROBE_FORMAT_LEVEL;
 use tricord_runtime::now_ms;
 
 use crate::catalog::CatalogQuery;
@@ -150,9 +149,6 @@ pub async fn probe_metric_changes(
     context: &QueryContext,
     since: ShardPositions,
 ) -> Option<ChangeSummary> {
-    if engine.scatter().cluster().map().format_level < CHANGE_PROBE_FORMAT_LEVEL {
-        return None;
-    }
     probe_changes(engine, context, ShardSelection::All, ChangeProbe { signal: Signal::Metrics, since }).await
 }
 

@@ -7,13 +7,9 @@ use tricord_model::TraceId;
 use crate::context::QueryContext;
 use crate::engine::Engine;
 use crate::error::{Error, timed_out};
-use crate::plan::virtual_label::CLUSTER_LABEL;
 use crate::resources::QueryResources;
 use crate::scatter::{ReplicaSelection, ScatterResult, ShardSelection};
 use crate::tenant_fanout::fetch;
-
-/// The format level from which all data nodes add the cluster label to the rows of a scan.
-const CLUSTER_LABEL_FORMAT_LEVEL: u32 = 6;
 
 /// Waits for the permit of a SQL query. The returned context runs any number of other queries under that
 /// permit, because queries that each hold one permit and wait for a second would deadlock.
@@ -49,40 +45,11 @@ pub async fn run_fragment(
     context: &QueryContext,
     fragment: SqlFragment,
 ) -> Result<ScatterResult, Error> {
-    // The releases before archives have no SQL either.
-    if !engine.supports_archives() && !engine.scatter().cluster().map().shards.is_empty() {
-        return Err(Error::Unavailable(
-            "SQL is available after all data nodes have been upgraded".to_owned(),
-        ));
-    }
-    if context.members().next().is_some() {
-        check_cluster_label(engine, &fragment.scan)?;
-    }
-
     let shards = single_trace(&fragment.scan).map_or(ShardSelection::All, ShardSelection::Trace);
     let mut result =
         fetch(engine, context, shards, ReplicaSelection::Even, FragmentBody::Sql(fragment)).await?;
     result.missing = context.check_missing(std::mem::take(&mut result.missing))?;
     Ok(result)
-}
-
-/// Fails if a scan of a federation can read the cluster label while a data node would omit it.
-pub(crate) fn check_cluster_label(engine: &Engine, scan: &TableScan) -> Result<(), Error> {
-    let labeled = scan.table.cluster_column();
-    let reads_label = scan.columns.iter().any(|column| match column {
-        ScanColumn::Table(column) => *column == labeled,
-        ScanColumn::Member(column, key) => *column == labeled && key.ends_with(CLUSTER_LABEL.name),
-        ScanColumn::RowCount => false,
-    });
-
-    let map = engine.scatter().cluster().map();
-    if reads_label && !map.shards.is_empty() && map.format_level < CLUSTER_LABEL_FORMAT_LEVEL {
-        return Err(Error::Unavailable(format!(
-            "in a federation, the column {} is available after all data nodes have been upgraded",
-            labeled.name()
-        )));
-    }
-    Ok(())
 }
 
 /// Returns the trace to which a scan of spans is restricted.

@@ -13,7 +13,6 @@ use tricord_fragment::{FragmentBody, PartialBody};
 use tricord_model::downsampling::READ_MARGIN_MS;
 use tricord_model::time_units::{DAY_MS, NANOS_PER_MS};
 use tricord_model::{Signal, Tenant};
-use tricord_routing::CHANGE_PROBE_FORMAT_LEVEL;
 use tricord_series::StepGrid;
 
 use crate::context::QueryContext;
@@ -55,11 +54,9 @@ impl<'a> CacheLookup<'a> {
         let StepLocalQuery { signal, text, grid, reads_from_ms, shards } = query;
         let cache = engine.result_cache()?;
         let tenant = context.cached_tenant()?;
-        let map = engine.scatter().cluster().map();
         let has_overflowed =
             grid.end_ns == i64::MAX || grid != StepGrid::from_range(grid.start_ns, grid.end_ns, grid.step_ns);
         if has_overflowed
-            || map.format_level < CHANGE_PROBE_FORMAT_LEVEL
             || grid.points <= MIN_EVALUATED_STEPS
             || reads_from_ms < latest_cutoff_ms(engine, tenant, signal, context.now_ms)
         {
@@ -75,7 +72,7 @@ impl<'a> CacheLookup<'a> {
             age_days: (age_ms + DAY_MS / 2) / DAY_MS,
             limits: context.limits,
         };
-        let logs = LogIdentity::from_map(&map);
+        let logs = LogIdentity::from_map(&engine.scatter().cluster().map());
         let cached = cache.get(&key).filter(|cached| cached.version.logs == logs);
 
         let since = cached.as_ref().map(|cached| cached.version.positions.clone()).unwrap_or_default();

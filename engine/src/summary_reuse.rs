@@ -11,7 +11,6 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use tricord_fragment::changes::{ChangeProbe, ShardPositions};
 use tricord_model::{Signal, Tenant};
-use tricord_routing::CHANGE_PROBE_FORMAT_LEVEL;
 
 use crate::context::QueryContext;
 use crate::engine::Engine;
@@ -92,16 +91,12 @@ pub async fn validate(engine: &Engine, context: &QueryContext, signal: Signal) -
     let positions = handle.get::<ValidatedPositions>().unwrap_or_default();
     let since = positions.lock().as_ref().filter(|(known, _)| *known == logs).map(|(_, since)| since.clone());
 
-    let can_probe = map.format_level >= CHANGE_PROBE_FORMAT_LEVEL;
-    let mut changes = None;
-    if can_probe {
-        let probe = ChangeProbe { signal, since: since.unwrap_or_default() };
-        changes =
-            probe_changes(engine, &context.clone().without_federation(), ShardSelection::All, probe).await;
-    }
+    let probe = ChangeProbe { signal, since: since.unwrap_or_default() };
+    let changes =
+        probe_changes(engine, &context.clone().without_federation(), ShardSelection::All, probe).await;
 
     let unchanged_before_ms = changes.as_ref().map_or(i64::MAX, |changes| changes.unchanged_before_ms);
-    let is_verifiable = can_probe && !context.has_remote_members();
+    let is_verifiable = !context.has_remote_members();
     engine.summary_cache().entries.lock().retain(tenant, |TenantKey(_, key), entry| {
         let age = entry.created.elapsed();
         let is_complete = entry.stored.get().is_none_or(|stored| stored.is_complete);

@@ -39,20 +39,8 @@ pub(crate) async fn fetch(
 ) -> Result<ScatterResult, Error> {
     let fanout = TenantFanout { engine, context, shards, selection, tags: None };
     match context.tenants.all() {
-        // Data nodes of earlier releases would reject the name of the archive.
-        [tenant] if tenant.is_archive() && !engine.supports_archives() => Ok(ScatterResult::default()),
         [tenant] => fanout.fetch_tenant(tenant, body).await,
         _ => Box::pin(fanout.fetch_all(body)).await,
-    }
-}
-
-/// Explains why [`fetch`] rejected a valid fragment: a data node is too old to decode fragments of `feature`.
-pub(crate) fn explain_rejection(feature: &str, error: Error) -> Error {
-    match error {
-        Error::BadData(reason) => Error::Unavailable(format!(
-            "a data node does not support {feature}; upgrade all data nodes ({reason})"
-        )),
-        other => other,
     }
 }
 

@@ -20,9 +20,7 @@ use tricord_model::{
     SpanRecord, Tenant,
 };
 use tricord_profile::{ChunkBuilder, MAX_CHUNK_BYTES, Profile, ProfileChunk};
-use tricord_routing::{
-    ARCHIVES_FORMAT_LEVEL, PROFILES_FORMAT_LEVEL, ShardMap, profile_shard, series_shard, trace_shard,
-};
+use tricord_routing::{profile_shard, series_shard, trace_shard};
 use tricord_wire::proto::datanode as pb;
 
 use crate::context::QueryContext;
@@ -33,8 +31,6 @@ use crate::resources::QueryResources;
 
 /// Upper limit on the timeout of one round of batches.
 const MAX_WRITE_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a write waits for the format level that it needs. A new cluster raises its level within seconds.
-const FORMAT_LEVEL_TIMEOUT: Duration = Duration::from_secs(10);
 /// Approximate maximum size of a batch before compression. A larger item gets a batch of its own.
 const TARGET_BATCH_BYTES: usize = 4 << 20;
 /// A series is split into parts of this many samples, so that it can span batches.
@@ -62,8 +58,8 @@ type BatchRounds = Vec<Vec<(ShardId, Bytes)>>;
 /// if a recent call wrote exactly the same records to the tenant, even if they have since been deleted.
 ///
 /// # Errors
-/// [`Error::Unavailable`] if a shard does not acknowledge the write, or if the cluster does not support
-/// archives yet. [`Error::BadData`] if some data is rejected, for example because it is in the future.
+/// [`Error::Unavailable`] if a shard does not acknowledge the write. [`Error::BadData`] if some data is rejected,
+/// for example because it is in the future.
 #[tricord_runtime::boxed_future]
 pub async fn write_logs(engine: &Engine, tenant: &Tenant, records: &[LogRecord]) -> Result<(), Error> {
     send_logs(engine, WriteCommand { tenant, is_internal: true }, records).await
@@ -86,7 +82,7 @@ pub async fn write_logs_in_context(
 
 async fn send_logs(engine: &Engine, command: WriteCommand<'_>, records: &[LogRecord]) -> Result<(), Error> {
     let tenant = command.tenant;
-    let shards = wait_until_writable(engine, tenant).await?;
+    let shards = wait_for_shards(engine).await?;
     let place = |record: &LogRecord| {
         let metadata: usize = record.metadata.iter().map(|(name, value)| name.len() + value.len()).sum();
         let bytes = label_bytes(&record.labels) + record.line.len() + metadata;
@@ -102,7 +98,7 @@ async fn send_logs(engine: &Engine, command: WriteCommand<'_>, records: &[LogRec
 /// Same as [`write_logs`].
 #[tricord_runtime::boxed_future]
 pub async fn write_series(engine: &Engine, tenant: &Tenant, series: &[SeriesBatch]) -> Result<(), Error> {
-    let shards = wait_until_writable(engine, tenant).await?;
+    let shards = wait_for_shards(engine).await?;
     send_rounds(engine, tenant, build_series_rounds(tenant, shards, series)).await
 }
 
@@ -112,7 +108,7 @@ pub async fn write_series(engine: &Engine, tenant: &Tenant, series: &[SeriesBatc
 /// Same as [`write_logs`].
 #[tricord_runtime::boxed_future]
 pub async fn write_spans(engine: &Engine, tenant: &Tenant, spans: &[SpanRecord]) -> Result<(), Error> {
-    let shards = wait_until_writable(engine, tenant).await?;
+    let shards = wait_for_shards(engine).await?;
     let place = |span: &SpanRecord| {
         (
             trace_shard(tenant, &span.trace_id, shards),
@@ -132,8 +128,7 @@ pub async fn write_profiles(engine: &Engine, tenant: &Tenant, chunks: &[ProfileC
     if chunks.iter().all(|chunk| chunk.profiles.is_empty()) {
         return Ok(());
     }
-    let shards = wait_until_writable(engine, tenant).await?;
-    wait_for_format_level(engine, PROFILES_FORMAT_LEVEL, "profiles").await?;
+    let shards = wait_for_shards(engine).await?;
     let mut parts: Vec<(ShardId, Vec<u8>)> = Vec::new();
     for chunk in chunks {
         parts.extend(split_profile_chunk(tenant, shards, chunk)?);
@@ -148,24 +143,9 @@ pub async fn write_profiles(engine: &Engine, tenant: &Tenant, chunks: &[ProfileC
     send_rounds(engine, tenant, rounds).await
 }
 
-/// Waits until the cluster can store data of `tenant`, and returns its number of shards.
-pub(crate) async fn wait_until_writable(engine: &Engine, tenant: &Tenant) -> Result<u32, Error> {
-    let map = engine.scatter().cluster().map_with_shards(write_deadline(engine)).await?;
-    if tenant.is_archive() {
-        wait_for_format_level(engine, ARCHIVES_FORMAT_LEVEL, "tag tables and snapshots").await?;
-    }
-    Ok(map.shard_count())
-}
-
-async fn wait_for_format_level(engine: &Engine, level: u32, feature: &str) -> Result<(), Error> {
-    let is_supported = |map: &ShardMap| map.format_level >= level;
-    if engine.scatter().cluster().wait_for(FORMAT_LEVEL_TIMEOUT, is_supported).await.is_ok() {
-        return Ok(());
-    }
-    Err(Error::Unavailable(format!(
-        "storing {feature} requires format level {level}; upgrade all metadata members and data nodes (see \
-         `tricord cluster status`)"
-    )))
+/// Waits until the cluster has shards, and returns their number.
+async fn wait_for_shards(engine: &Engine) -> Result<u32, Error> {
+    Ok(engine.scatter().cluster().map_with_shards(write_deadline(engine)).await?.shard_count())
 }
 
 fn write_deadline(engine: &Engine) -> Instant {

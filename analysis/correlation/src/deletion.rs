@@ -81,7 +81,7 @@ impl FoundTraces {
 /// Erases all selected traces, or only lists them if `is_dry_run` is set.
 ///
 /// # Errors
-/// Fails if the cluster is not fully upgraded, data is missing, a limit is exceeded or a snapshot is being copied.
+/// Fails if data is missing, a limit is exceeded or a snapshot is being copied.
 /// Some traces may then be erased, and the request can be repeated.
 #[tricord_runtime::boxed_future]
 pub async fn erase_traces(

@@ -129,9 +129,8 @@ impl<'a> CorrelationSession<'a> {
 
     /// Returns whether data was missing that a later query may return.
     pub fn has_outage(&self) -> bool {
-        let is_permanent =
-            |reason| matches!(reason, MissingReason::Member(MemberGap::Unsupported | MemberGap::Skipped));
-        self.outcome.lock().missing.iter().any(|missing| !is_permanent(missing.reason))
+        let skipped = MissingReason::Member(MemberGap::Skipped);
+        self.outcome.lock().missing.iter().any(|missing| missing.reason != skipped)
     }
 
     /// Returns whether the spans of a trace can be stored in several clusters.
@@ -262,7 +261,7 @@ impl<'a> CorrelationSession<'a> {
     ) -> Result<PartialSeries, Error> {
         let query = single_step_query(query, period)?;
         let executor = TraceQueryExecutor::start(self.engine, self.next_context()).await?;
-        let (states, missing) = executor.gather_states(0, query).await?;
+        let (states, missing) = executor.gather_states(query).await?;
         self.record_missing(missing);
         self.outcome.lock().warnings.extend(executor.extrapolation_notice().map(str::to_owned));
         Ok(states)

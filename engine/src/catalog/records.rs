@@ -10,23 +10,21 @@ use crate::lookup::LookupResult;
 use crate::merge::catalog::merge_records;
 use crate::resources::MAX_INLINE_MERGE_BYTES;
 use crate::scatter::{ReplicaSelection, ShardSelection};
-use crate::tenant_fanout::{explain_rejection, fetch};
+use crate::tenant_fanout::fetch;
 
 /// Returns one record for each signal and set of identity labels, sorted. The records of several tenants are
 /// merged. Takes no admission permit.
 ///
 /// # Errors
-/// Fails if the lookup exceeds a limit or times out, if a data node runs a release without the catalog, or if
-/// a shard is missing and partial results are not allowed.
+/// Fails if the lookup exceeds a limit or times out, or if a shard is missing and partial results are not
+/// allowed.
 pub(crate) async fn fetch_records(
     engine: &Engine,
     context: &QueryContext,
     query: CatalogQuery,
 ) -> Result<LookupResult<Vec<CatalogRecord>>, Error> {
     let body = FragmentBody::Catalog(query);
-    let scattered = fetch(engine, context, ShardSelection::All, ReplicaSelection::Few, body)
-        .await
-        .map_err(|error| explain_rejection("the resource catalog", error))?;
+    let scattered = fetch(engine, context, ShardSelection::All, ReplicaSelection::Few, body).await?;
     let missing = context.check_missing(scattered.missing)?;
     let is_heavy = scattered.calls.iter().map(|call| call.bytes).sum::<u64>() > MAX_INLINE_MERGE_BYTES;
     let partials = scattered.partials;

@@ -12,7 +12,6 @@ use tricord_promql::eval::{
     AnnotationCollector, EvalOptions, StepSamples, evaluate_unrendered, has_duplicate_matches, reduce_operand,
 };
 use tricord_promql::value::{EvalGrid, QueryValue, SeriesColumn};
-use tricord_routing::JOIN_OPERANDS_FORMAT_LEVEL;
 
 use super::{PreparedQuery, QueryResult, is_heavy};
 use crate::error::Error;
@@ -214,16 +213,13 @@ async fn prepare_joins(
     results: &mut SubplanResults,
     subplans: Arc<[Subplan]>,
 ) -> Vec<PreparedJoin> {
-    let may_send = query.engine.scatter().cluster().map().format_level >= JOIN_OPERANDS_FORMAT_LEVEL;
     let is_heavy = joins.iter().any(|join| is_heavy(&join.operand, results.series_count(), grid));
 
     let options = Arc::clone(&query.options);
     let available = std::mem::take(results);
     let preparing = tricord_runtime::blocking_when(is_heavy, move || {
-        let prepare = |mut join: DeferredJoin| {
-            join.aggregation.take_if(|_| !may_send);
-            PreparedJoin::new(&subplans[join.subplan], join, grid, &available, &options)
-        };
+        let prepare =
+            |join: DeferredJoin| PreparedJoin::new(&subplans[join.subplan], join, grid, &available, &options);
         let prepared: Vec<PreparedJoin> = joins.into_iter().filter_map(prepare).collect();
         (prepared, available)
     });

@@ -142,7 +142,7 @@ impl ScatterExecutor {
             }
             assembler.add(chunk).await?;
         }
-        assembler.finish().await
+        assembler.finish()
     }
 }
 
@@ -217,13 +217,10 @@ impl<'a> ResponseAssembler<'a> {
         Ok(())
     }
 
-    /// Returns the partial after the stream has ended. Older data nodes do not mark the last chunk of a
-    /// partial.
-    async fn finish(&mut self) -> Result<Partial, WireError> {
-        if !self.chunks.is_empty() || self.partial.is_none() {
-            self.decode().await?;
-        }
-        self.partial.take().ok_or_else(|| WireError::internal("data node returned an empty response"))
+    /// Returns the partial after the stream has ended.
+    fn finish(&mut self) -> Result<Partial, WireError> {
+        let partial = self.partial.take().filter(|_| self.chunks.is_empty());
+        partial.ok_or_else(|| WireError::internal("data node returned an incomplete response"))
     }
 }
 

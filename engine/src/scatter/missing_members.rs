@@ -15,8 +15,6 @@ pub enum MemberGap {
     Incomplete,
     /// The query uses tags, which apply only to the local cluster.
     Skipped,
-    /// The member runs an earlier release, which cannot compute this kind of result.
-    Unsupported,
 }
 
 /// Describes what is missing from a member. `shards` describes its missing shards, and may be empty.
@@ -26,9 +24,6 @@ pub(super) fn describe_member(name: ClusterName, gaps: BTreeSet<MemberGap>, shar
         MemberGap::Incomplete => format!("cluster {name} returned an incomplete result"),
         MemberGap::Skipped => {
             format!("cluster {name} was not queried because tag tables apply only to the local cluster")
-        }
-        MemberGap::Unsupported => {
-            format!("cluster {name} does not support this query, because it runs an earlier release")
         }
     };
     let shards = (!shards.is_empty()).then(|| format!("in cluster {name}, {shards}"));

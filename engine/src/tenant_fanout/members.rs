@@ -129,8 +129,7 @@ async fn fetch_remote(
             ))),
         };
     }
-    let needs_tricord = needs_tricord(&body);
-    if needs_tricord && member.kind != MemberKind::Tricord {
+    if needs_tricord(&body) && member.kind != MemberKind::Tricord {
         // The member's data is never part of a SQL table, so the result is not partial.
         context.warn(format!("the result does not include cluster {name}, which is not a Tricord cluster"));
         return Ok(ScatterResult::default());
@@ -158,11 +157,6 @@ async fn fetch_remote(
     let mut response = match client.execute(request).await {
         Ok(response) => response,
         Err(MemberError::Unavailable(_)) => return Ok(without_data(MemberGap::Unavailable)),
-        // The entry point has validated the fragment, so the member does not know its kind.
-        Err(MemberError::Query(Error::BadData(reason))) if needs_tricord => {
-            tracing::debug!(member = %name, reason, "federation member does not support a fragment");
-            return Ok(without_data(MemberGap::Unsupported));
-        }
         Err(MemberError::Query(Error::BadData(reason))) => {
             return Err(Error::BadData(format!("cluster {name}: {reason}")));
         }

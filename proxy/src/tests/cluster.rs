@@ -20,11 +20,13 @@ use tricord_fragment::{
 };
 use tricord_metadata_client::ClusterHandle;
 use tricord_model::{
-    Epoch, HumanDuration, Labels, Matcher, MetricMetadata, NodeId, Sample, SeriesPoints, ShardId, SpanRecord,
-    Tenant, TraceId,
+    ByteSize, Epoch, HumanDuration, Labels, Matcher, MetricMetadata, NodeId, Sample, SeriesPoints, ShardId,
+    SpanRecord, Tenant, TraceId,
 };
+use tricord_promql::ast::{Expr, ExprKind};
 use tricord_promql::eval::{
-    AggregateParam, EvalOptions, NoRemoteParts, PartialSpec, evaluate_part, evaluate_partial,
+    AggregateParam, BroadcastOperand, EvalOptions, NoRemoteParts, PartialSpec, RemotePartResults,
+    evaluate_part, evaluate_partial,
 };
 use tricord_promql::parser::{ParserOptions, parse};
 use tricord_promql::storage::{SelectRequest, Storage, StorageError};
@@ -232,8 +234,11 @@ fn run_promql(
                 values => AggregateParam::Steps(values.to_vec()),
             };
             let spec = PartialSpec::with_node_numbers(spec.op, spec.grouping.clone(), param, nodes);
+            let operand = decode_operand(&fragment.operand, &expr);
+            let remote_parts =
+                operand.as_ref().map_or(&NoRemoteParts as &dyn RemotePartResults, |operand| operand);
             let (groups, annotations, stats) =
-                evaluate_partial(&spec, &expr, fragment.grid, storage, &NoRemoteParts, &options)
+                evaluate_partial(&spec, &expr, fragment.grid, storage, remote_parts, &options)
                     .map_err(to_wire_error)?;
             (PartialBody::Groups(groups), annotations, stats)
         }
@@ -246,6 +251,18 @@ fn run_promql(
         ..FragmentStats::default()
     };
     Ok(Partial { annotations, stats, truncated: false, body })
+}
+
+/// Returns the operand that the proxy has sent for the join at the root of `expr`, if any.
+fn decode_operand(encoded: &[u8], expr: &Expr) -> Option<BroadcastOperand> {
+    if encoded.is_empty() {
+        return None;
+    }
+    let ExprKind::Binary(binary) = &expr.kind else { panic!("only a join has an operand") };
+    let PartialBody::Columns(columns) = Partial::decode(encoded).unwrap().body else {
+        panic!("expected columns")
+    };
+    Some(BroadcastOperand::new(columns, binary.matching.as_ref().unwrap()))
 }
 
 #[async_trait::async_trait]
@@ -296,14 +313,24 @@ impl DataNode for FakeNode {
         &self,
         request: pb::ExecuteRequest,
     ) -> Result<ResponseStream<pb::ExecuteChunk>, WireError> {
-        self.execute_calls.fetch_add(1, Ordering::Relaxed);
-        if self.hangs.load(Ordering::Relaxed) {
-            std::future::pending::<()>().await;
-        }
+        // Archives are empty, and neither faults nor counts apply to them.
+        let partial = if Tenant::from_internal_name(&request.tenant)?.is_archive() {
+            MemoryLogs::default().run(&request, &Fragment::decode(&request.fragment).unwrap()).unwrap()?
+        } else {
+            self.execute_calls.fetch_add(1, Ordering::Relaxed);
+            if self.hangs.load(Ordering::Relaxed) {
+                std::future::pending::<()>().await;
+            }
+            self.run(&request)?
+        };
+
         // Use 100-byte chunks, because a stream may split a partial at any offset.
-        let bytes = self.run(&request)?.encode().map_err(WireError::internal)?;
-        let chunk = |bytes: &[u8]| pb::ExecuteChunk { partial: bytes.to_vec().into(), ends_partial: false };
-        let chunks: Vec<_> = bytes.chunks(100).map(|bytes| Ok(chunk(bytes))).collect();
+        let bytes = partial.encode().map_err(WireError::internal)?;
+        let count = bytes.len().div_ceil(100);
+        let chunk = |(index, bytes): (usize, &[u8])| {
+            Ok(pb::ExecuteChunk { partial: bytes.to_vec().into(), ends_partial: index + 1 == count })
+        };
+        let chunks: Vec<_> = bytes.chunks(100).enumerate().map(chunk).collect();
         Ok(futures::stream::iter(chunks).boxed())
     }
 
@@ -401,6 +428,8 @@ impl FakeCluster {
             .collect();
         let config = Config {
             retention: HumanDuration::ZERO,
+            // The fake nodes have no WAL, which the cache would probe for changes.
+            result_cache_bytes: ByteSize::mib(0),
             missing_shard_wait: HumanDuration::from_millis(100),
             hedge_after: HumanDuration::from_millis(50),
             ..config

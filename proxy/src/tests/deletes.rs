@@ -53,36 +53,10 @@ async fn sends_delete_to_each_shard_once() {
 }
 
 #[tokio::test]
-async fn refuses_erasure_until_all_nodes_are_upgraded() {
-    let cluster = cluster_with_admin_api();
-    let map = ShardMap::clone(&cluster.handle.map());
-    cluster.handle.set_map(ShardMap { version: map.version + 1, format_level: 5, ..map });
-
-    let request = Request::post("/api/v1/admin/traces/erase?trace_id=1").body(Body::empty()).unwrap();
-    let (status, _, body) = cluster.send(request).await;
-
-    assert_eq!(status, StatusCode::SERVICE_UNAVAILABLE);
-    assert!(String::from_utf8(body).unwrap().contains("until all nodes are upgraded"));
-    assert!(cluster.nodes.iter().all(|node| node.deletes.lock().is_empty()));
-}
-
-#[tokio::test]
-async fn refuses_long_list_of_literals_until_all_nodes_are_upgraded() {
-    let cluster = cluster_with_admin_api();
-    let selector = |list: &str| format!("match[]=up%7Bpod%3D~%22{list}%22%7D");
+async fn accepts_long_list_of_literals() {
     let pods: Vec<String> = (0..300).map(|index| format!("{index}{}", "x".repeat(210))).collect();
-    let one_list = selector(&pods.join("|"));
-    let short_lists = pods[..250].iter().map(|pod| selector(pod)).collect::<Vec<_>>().join("&");
-
-    for (format_level, form, expected) in [
-        (6, &one_list, StatusCode::BAD_REQUEST),
-        (6, &short_lists, StatusCode::NO_CONTENT),
-        (7, &one_list, StatusCode::NO_CONTENT),
-    ] {
-        let map = ShardMap::clone(&cluster.handle.map());
-        cluster.handle.set_map(ShardMap { version: map.version + 1, format_level, ..map });
-        assert_eq!(delete(&cluster, "POST", form).await.0, expected, "format level {format_level}");
-    }
+    let form = format!("match[]=up%7Bpod%3D~%22{}%22%7D", pods.join("|"));
+    assert_eq!(delete(&cluster_with_admin_api(), "POST", &form).await.0, StatusCode::NO_CONTENT);
 }
 
 #[tokio::test]

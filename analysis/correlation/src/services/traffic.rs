@@ -140,11 +140,7 @@ impl<'a> TrafficReader<'a> {
             }
         }
 
-        // Only a data node of release 0.2.0 counts spans, and it does not report sampling.
-        Ok((
-            totals,
-            clusters.iter().any(|cluster| cluster.stats.has_sampled_storage || cluster.stats.spans > 0),
-        ))
+        Ok((totals, clusters.iter().any(|cluster| cluster.stats.has_sampled_storage)))
     }
 
     async fn read_rollups(&self) -> Result<TotalsByService<'a>, Error> {

@@ -122,16 +122,11 @@ impl CorrelationSession<'_> {
         self.finish_profile_query(result)
     }
 
-    /// Releases the permit of a query. Skips the query with a warning if it exceeded a limit, or if partial results
-    /// are allowed and a data node cannot run it, as during an upgrade.
+    /// Releases the permit of a query. Skips the query with a warning if it exceeded a limit.
     fn finish_profile_query<T>(
         &self,
         result: Result<LookupResult<T>, Error>,
     ) -> Result<Option<(T, QueryResources)>, Error> {
-        let result = match result {
-            Err(Error::Unavailable(reason)) if self.context.allows_partial() => Err(Error::Execution(reason)),
-            result => result,
-        };
         let Some(mut found) = self.skip_over_limit("some profiles", result)? else { return Ok(None) };
         self.record_missing(found.missing);
         found.resources.release_permit();

@@ -46,22 +46,13 @@ impl CorrelationSession<'_> {
         let histogram_query = format!(
             "{{ {condition} }} | histogram_over_time(duration) by ({attributes}) with(zero_bucket=true)"
         );
-        let has_zero_bucket = self.engine.supports_zero_bucket();
         let executor = TraceQueryExecutor::start(self.engine, self.next_context()).await?;
         let (histogram, missing) =
-            executor.gather_states(0, single_step_query(histogram_query, period)?).await?;
+            executor.gather_states(single_step_query(histogram_query, period)?).await?;
         self.record_missing(missing);
 
-        let mut totals = PartialSeries::default();
-        if !has_zero_bucket {
-            let query = format!("{{ {condition} }} | count_over_time() by ({attributes})");
-            let (states, missing) = executor.gather_states(1, single_step_query(query, period)?).await?;
-            self.record_missing(missing);
-            totals = states;
-        }
-
         self.outcome.lock().warnings.extend(executor.extrapolation_notice().map(str::to_owned));
-        Ok(build_groups(histogram, totals))
+        Ok(build_groups(histogram))
     }
 
     /// Estimates the number of spans that start in `period` and satisfy a TraceQL condition.
@@ -71,8 +62,8 @@ impl CorrelationSession<'_> {
     }
 }
 
-/// Collects the buckets of each group. A count in `totals` takes precedence over the sum of the buckets.
-fn build_groups(histogram: PartialSeries, totals: PartialSeries) -> Vec<SpanGroup> {
+/// Collects the buckets of each group.
+fn build_groups(histogram: PartialSeries) -> Vec<SpanGroup> {
     let mut groups: BTreeMap<Vec<Value<'static>>, SpanGroup> = BTreeMap::new();
     for (mut key, spans) in histogram.into_counts() {
         let bucket = Bucket::from_key(&key).filter(|bucket| *bucket != Bucket::ZERO);
@@ -82,9 +73,6 @@ fn build_groups(histogram: PartialSeries, totals: PartialSeries) -> Vec<SpanGrou
         group.buckets.extend(bucket.map(|bucket| (bucket, spans)));
     }
 
-    for (key, spans) in totals.into_counts() {
-        groups.entry(key).or_default().spans = spans;
-    }
     groups.into_iter().map(|(key, group)| SpanGroup { key, ..group }).collect()
 }
 
@@ -94,28 +82,17 @@ mod tests {
 
     const ERROR: Value<'static> = Value::Status(Status::Error);
 
-    fn check(buckets: &[(i64, u64)], total: Option<u64>) {
+    #[test]
+    fn spans_without_a_duration_count_only_toward_the_total() {
         let mut histogram = PartialSeries::default();
-        for &(exponent, spans) in buckets {
+        for (exponent, spans) in [(0, 4), (10, 3)] {
             histogram.add_counts(vec![ERROR, Value::Int(exponent)], &[spans]);
         }
-        let mut totals = PartialSeries::default();
-        if let Some(spans) = total {
-            totals.add_counts(vec![ERROR], &[spans]);
-        }
 
-        let groups = build_groups(histogram, totals);
+        let groups = build_groups(histogram);
         assert_eq!(groups.len(), 1);
         assert!(groups[0].is_error());
         assert_eq!(groups[0].spans, 7);
         assert_eq!(groups[0].buckets, [(Bucket::from_value(&Value::Duration(1024), false).unwrap(), 3)]);
-    }
-
-    #[test]
-    fn spans_without_a_duration_count_only_toward_the_total() {
-        check(&[(0, 4), (10, 3)], None);
-        // During an upgrade, some or all data nodes ignore the hint.
-        check(&[(0, 1), (10, 3)], Some(7));
-        check(&[(10, 3)], Some(7));
     }
 }

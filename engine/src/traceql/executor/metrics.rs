@@ -166,19 +166,18 @@ impl TraceQueryExecutor<'_> {
     }
 
     /// Runs one metrics function on the data nodes, and returns its merged states and the missing shards.
-    /// `subplan` is the function's index in the query plan. The function may filter but not group by tags.
+    /// The function may filter but not group by tags.
     ///
     /// # Errors
     /// Fails if the query exceeds a limit, or if a shard is missing and partial results are not allowed.
     #[tricord_runtime::boxed_future]
     pub async fn gather_states(
         &self,
-        subplan: usize,
         mut query: TraceqlSeries,
     ) -> Result<(PartialSeries, Vec<MissingShard>), Error> {
         let range = grid_range(StepGrid::with_points(query.first_ns, query.step_ns, query.points as usize));
         let catalog_missing = self.rewrite_tags(&mut query.query, range).await?;
-        let (states, missing) = self.fetch_states(subplan, query).await?;
+        let (states, missing) = self.fetch_states(0, query).await?;
         Ok((states, self.check_missing(missing, catalog_missing)?))
     }
 
