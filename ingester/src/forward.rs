@@ -261,11 +261,8 @@ impl Forwarder {
                 Err(error)
                     if error.kind == ErrorKind::Invalid && shard_batch.records + shard_batch.profiles > 0 =>
                 {
-                    let message = format!(
-                        "{}; the data node may be running an older version and need an upgrade",
-                        error.message
-                    );
-                    result.failed.insert(shard_batch.shard, WireError::new(ErrorKind::Unavailable, message));
+                    let error = WireError::new(ErrorKind::Unavailable, error.message);
+                    result.failed.insert(shard_batch.shard, error);
                 }
                 Err(error) => drop(result.failed.insert(shard_batch.shard, error)),
             }

@@ -254,7 +254,7 @@ impl Ingester {
         };
 
         if let Some(spreader) = &self.spreader {
-            spreader.wait_until_loaded(map.format_level).await;
+            spreader.wait_until_loaded().await;
         }
 
         let log_rules = self.log_rules.read().clone();

@@ -61,8 +61,8 @@ pub(crate) struct FakeNode {
     pub(crate) batch_sizes: Mutex<Vec<usize>>,
     /// The shared rate limit buckets. They never refill, because the clock is fixed.
     pub(crate) rates: TokenBuckets,
-    /// Whether to act as an older version that does not support shared rate limits.
-    pub(crate) is_old_version: AtomicBool,
+    /// Whether calls to the shared rate limit buckets fail.
+    pub(crate) fails_rate_calls: AtomicBool,
     /// The labels received so far, by fingerprint.
     pub(crate) known_labels: Mutex<BTreeMap<u128, Labels>>,
     /// Log records in arrival order.
@@ -209,7 +209,7 @@ impl DataNode for FakeNode {
     }
 
     async fn take_rate(&self, request: pb::TakeRateRequest) -> Result<pb::TakeRateResponse, WireError> {
-        if self.is_old_version.load(Ordering::Relaxed) {
+        if self.fails_rate_calls.load(Ordering::Relaxed) {
             return unsupported();
         }
         let token_rate = TokenRate { rate: request.rate, burst: request.burst };

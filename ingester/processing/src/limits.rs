@@ -124,8 +124,7 @@ impl TenantLimiter {
 }
 
 /// Returns the cluster-wide token buckets to charge for a request. The bucket for the total rate is named
-/// after the tenant, as older data nodes expect. It is last, so that it is not charged for a request that
-/// another bucket rejects.
+/// after the tenant. It is last, so that it is not charged for a request that another bucket rejects.
 #[must_use]
 pub fn rate_charges(tenant: &Tenant, limits: &TenantLimits, counts: &RequestCounts) -> Vec<RateCharge> {
     let TenantLimits { rate, burst, span_rate, log_rate, profile_rate, .. } = *limits;

@@ -15,7 +15,7 @@ use tricord_metadata_client::{ClusterHandle, DeleteCommand, PrimaryRequest, Writ
 use tricord_model::codec::Writer;
 use tricord_model::time_units::NANOS_PER_MS;
 use tricord_model::{BatchWriter, DeletionSpec, LogRow, LogsWriter, MatchOp, Matcher, ShardId, Tenant};
-use tricord_routing::{ARCHIVES_FORMAT_LEVEL, ShardMap, target_shard};
+use tricord_routing::target_shard;
 use tricord_runtime::now_ms;
 use tricord_wire::agent_dictionary::ARCHIVE;
 use tricord_wire::proto::datanode as pb;
@@ -73,15 +73,9 @@ impl DictionaryStore {
         Self { cluster, read_permits: Semaphore::new(MAX_CONCURRENT_READS) }
     }
 
-    /// Waits until the cluster supports archives, and returns the shard of a dictionary.
+    /// Waits until the cluster has shards, and returns the shard of a dictionary.
     pub(super) async fn locate(&self, id: &DictionaryId, deadline: Instant) -> Result<ArchiveShard, Error> {
-        let is_ready = |map: &ShardMap| map.shard_count() > 0 && map.format_level >= ARCHIVES_FORMAT_LEVEL;
-        let map = self.cluster.wait_for(deadline.saturating_duration_since(Instant::now()), is_ready).await;
-        let map = map.map_err(|_| {
-            let message =
-                format!("the cluster is not initialized or is below format level {ARCHIVES_FORMAT_LEVEL}");
-            Error::new(ErrorKind::Unavailable, message)
-        })?;
+        let map = self.cluster.map_with_shards(deadline).await?;
         let archive = id.tenant.archive(ARCHIVE).map_err(Error::internal)?;
         Ok(ArchiveShard { id: target_shard(&archive, ARCHIVE, &id.instance(), map.shard_count()), archive })
     }

@@ -88,8 +88,7 @@ impl Ingester {
                     return Err(charge.rate_limit_error(tenant, wait));
                 }
                 Err(error) => {
-                    // The data node has just failed or runs a version without this RPC. Enforce the limit
-                    // locally instead.
+                    // The data node has just failed. Enforce the limit locally instead.
                     let route = current_route();
                     let route = route.as_ref().map(MatchedPath::as_str);
                     tracing::debug!(%error, %tenant, route, "cannot check the cluster-wide rate limit; enforcing it on this ingester only");

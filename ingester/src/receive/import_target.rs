@@ -1,7 +1,7 @@
 //! The description of the cluster that `tricord import` writes to.
 //!
 //! An import requests it with an empty remote write request, because only that route is certain to reach an
-//! ingester and to accept a write-only token. Releases up to 0.3.0 respond with status 204 instead.
+//! ingester and to accept a write-only token. Release 0.3.0 responds with status 204 instead.
 
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_64;

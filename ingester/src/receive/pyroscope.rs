@@ -16,7 +16,6 @@ use http::{HeaderMap, StatusCode};
 use tokio::time::Instant;
 use tracing::Instrument;
 use tricord_model::{METRIC_NAME, Tenant};
-use tricord_routing::{PROFILES_FORMAT_LEVEL, ShardMap};
 use tricord_runtime::since_epoch;
 
 use super::body::{self, ContentEncoding};
@@ -27,7 +26,7 @@ use crate::decode::profiles::params::{ProfileFormat, UploadParams, parse_query};
 use crate::decode::profiles::{ProfileLimits, ProfileSink, folded, jfr, multipart, pprof, push, speedscope};
 use crate::error::Error;
 use crate::in_flight::InFlightReservation;
-use crate::ingester::{Ingester, unavailable};
+use crate::ingester::Ingester;
 use crate::outcome::WriteOutcome;
 
 /// The memory that decoding needs for tables and lookup maps, as a multiple of the upload's size.
@@ -48,7 +47,6 @@ where
     let ingester = metrics_guard.ingester;
     let config = ingester.config();
     let deadline = Instant::now() + Duration::from(config.profile_timeout);
-    wait_for_format_level(ingester).await?;
     let mut router = ingester.new_router(tenant, estimated_bytes, deadline).await?;
 
     let decoded_limit = config.max_decoded_bytes.as_usize();
@@ -69,21 +67,6 @@ where
     reservation.grow(routed.bytes())?;
     let forwarded = ingester.send(tenant, routed, deadline).await?;
     ingester.finish(forwarded, metrics_guard.protocol)
-}
-
-/// Waits until all data nodes can store profiles. A new cluster reaches the level shortly after it starts.
-async fn wait_for_format_level(ingester: &Ingester) -> Result<(), Error> {
-    let cluster = &ingester.forwarder.cluster;
-    let deadline = ingester.deadline();
-    cluster.map_with_shards(deadline).await.map_err(|error| unavailable(error.message))?;
-    let is_supported = |map: &ShardMap| map.format_level >= PROFILES_FORMAT_LEVEL;
-    match cluster.wait_for(deadline.saturating_duration_since(Instant::now()), is_supported).await {
-        Ok(_) => Ok(()),
-        Err(_) => Err(unavailable(format!(
-            "storing profiles requires format level {PROFILES_FORMAT_LEVEL}; upgrade all metadata members and \
-             data nodes (see `tricord cluster status`)"
-        ))),
-    }
 }
 
 /// Handles `POST /push.v1.PusherService/Push`, a unary Connect method.

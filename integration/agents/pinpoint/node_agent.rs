@@ -121,7 +121,7 @@ async fn services_form_one_tree_across_ingesters_and_restarts() -> Result<()> {
     let [metadata_port, span_port, front_port, back_port] = free_ports()?;
     let collector_ports = [metadata_port, span_port];
     open_listeners(&mut cluster, collector_ports).await?;
-    // Waits until the new cluster has reached the format level of archives.
+    // Waits until the new cluster accepts writes.
     send_metadata(&format!("127.0.0.1:{metadata_port}")).await?;
 
     let _front = start_service("front", [front_port, back_port], collector_ports)?;

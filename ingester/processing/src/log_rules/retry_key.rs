@@ -18,8 +18,6 @@ use tricord_wire::Error;
 
 use super::LogRules;
 
-/// The format level from which all metadata members have the namespace.
-const KEY_FORMAT_LEVEL: u32 = 7;
 /// The name of the key in the configuration store.
 const OBJECT_NAME: &str = "retry-key";
 /// The longest time for which the first requests wait for the stored key.
@@ -100,7 +98,7 @@ impl RetryKeyProvider {
 
 /// Publishes the cluster's key in `current` as soon as the metadata group responds.
 async fn load(cluster: ClusterHandle, proposal: RetryKey, current: watch::Sender<Option<RetryKey>>) {
-    drop(cluster.subscribe().wait_for(|map| map.format_level >= KEY_FORMAT_LEVEL).await);
+    drop(cluster.subscribe().wait_for(|map| map.version > 0).await);
 
     let key = loop {
         match get_or_create(&cluster, proposal).await {

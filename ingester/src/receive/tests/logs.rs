@@ -94,7 +94,7 @@ async fn push_returns_503_for_transient_failures() {
 }
 
 #[tokio::test]
-async fn push_to_older_data_node_is_retryable() {
+async fn chunk_that_a_data_node_rejects_is_retryable() {
     let setup = setup(Config::default());
     let unreadable = "cannot read a batch: unknown item in a batch";
     for node in &setup.nodes {
@@ -105,7 +105,7 @@ async fn push_to_older_data_node_is_retryable() {
     }
     let response = post(&setup, PUSH, &[JSON], TWO_LINES).await;
     assert_eq!(response.status, StatusCode::SERVICE_UNAVAILABLE, "{}", response.text());
-    assert!(response.text().contains("the data node may be running an older version"), "{}", response.text());
+    assert!(response.text().contains(unreadable), "{}", response.text());
 }
 
 #[tokio::test]
@@ -120,7 +120,7 @@ async fn push_during_tenant_deletion_is_rejected() {
     let response = post(&setup, PUSH, &[JSON], TWO_LINES).await;
     let text = response.text();
     assert_eq!(response.status, StatusCode::BAD_REQUEST, "{text}");
-    assert!(text.contains("was deleted") && !text.contains("older version"), "{text}");
+    assert!(text.contains("was deleted"), "{text}");
 }
 
 const OTLP: &str = r#"{"resourceLogs":[{"resource":{"attributes":[{"key":"service.name","value":{"stringValue":"shop"}}]},

@@ -2,7 +2,6 @@
 
 use base64::Engine;
 use tricord_profile::ProfileHeader;
-use tricord_routing::ShardMap;
 use tricord_testkit::decoder_fixtures::pprof::pprof_message;
 use tricord_wire::{Error as WireError, ErrorKind};
 
@@ -132,14 +131,11 @@ async fn tenant_limits_apply_to_profiles() {
 }
 
 #[tokio::test]
-async fn old_clusters_get_no_profiles() {
-    let setup = setup(Config { request_timeout: HumanDuration::from_millis(50), ..Config::default() });
-    setup.cluster.set_map(ShardMap { format_level: 4, ..shard_map(2, 8, &[1]) });
-    check(&post(&setup, "/ingest?name=a", &[], "f 1").await, 503, "format level 5");
-    assert_eq!(*setup.nodes[0].calls.lock(), 0);
-    setup.cluster.set_map(shard_map(3, 8, &[1]));
+async fn chunk_that_a_data_node_rejects_is_retryable() {
+    let setup = setup(Config::default());
+    setup.cluster.set_map(shard_map(2, 8, &[1]));
     setup.nodes[0].inject(InjectedFault::Fail(WireError::new(ErrorKind::Invalid, "unknown item")));
-    check(&post(&setup, "/ingest?name=a", &[], "f 1").await, 503, "older version");
+    check(&post(&setup, "/ingest?name=a", &[], "f 1").await, 503, "unknown item");
 }
 
 #[tokio::test]

@@ -33,9 +33,9 @@ async fn rate_limit_is_shared_by_all_ingesters() {
         accepted
     };
     assert_eq!([count_accepted(&first).await, count_accepted(&second).await], [3, 0]);
-    // If the data nodes do not support shared rate limits, each ingester enforces the limit locally.
+    // If the shared buckets are unavailable, each ingester enforces the limit locally.
     for node in &first.nodes {
-        node.is_old_version.store(true, std::sync::atomic::Ordering::Relaxed);
+        node.fails_rate_calls.store(true, std::sync::atomic::Ordering::Relaxed);
     }
     let polling = async { while count_accepted(&first).await < 3 {} };
     tokio::time::timeout(std::time::Duration::from_secs(20), polling).await.unwrap();

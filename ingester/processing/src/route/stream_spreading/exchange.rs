@@ -15,8 +15,6 @@ use tricord_wire::Error;
 
 use super::StreamSpreader;
 
-/// The format level from which all metadata members have the namespace.
-const EXCHANGE_FORMAT_LEVEL: u32 = 7;
 /// The longest time for which the first requests wait for the stored changes.
 const LOAD_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_secs(1);
@@ -49,8 +47,8 @@ impl StreamSpreader {
     }
 
     /// Waits briefly for the changes from before this process started.
-    pub async fn wait_until_loaded(&self, format_level: u32) {
-        if format_level >= EXCHANGE_FORMAT_LEVEL && *self.is_loading.borrow() {
+    pub async fn wait_until_loaded(&self) {
+        if *self.is_loading.borrow() {
             let mut receiver = self.is_loading.subscribe();
             drop(tokio::time::timeout(LOAD_TIMEOUT, receiver.wait_for(|is_loading| !is_loading)).await);
             self.is_loading.send_replace(false);
@@ -60,7 +58,7 @@ impl StreamSpreader {
     async fn run_exchange(&self, cluster: &ClusterHandle, started: Instant) {
         let mut objects = ObjectCollection::new(cluster.clone(), &Tenant::default());
         let mut store = cluster.subscribe_store();
-        drop(cluster.subscribe().wait_for(|map| map.format_level >= EXCHANGE_FORMAT_LEVEL).await);
+        drop(cluster.subscribe().wait_for(|map| map.version > 0).await);
 
         loop {
             if let Err(error) = self.exchange(&mut objects, started.elapsed()).await {
