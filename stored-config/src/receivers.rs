@@ -9,7 +9,7 @@ use serde_json::{Value, json};
 use tokio::sync::Mutex;
 use tricord_api::ApiError;
 use tricord_api::types::incidents::{INCIDENT_ALERT_NAME, SLO_BURN_LABEL};
-use tricord_metadata_client::namespaces::{Namespace, RECEIVERS, SETUP_FORMAT_LEVEL};
+use tricord_metadata_client::namespaces::{Namespace, RECEIVERS};
 use tricord_metadata_client::{ClusterHandle, Error, ErrorKind};
 use tricord_model::{HumanDuration, Tenant};
 use tricord_notifications::{Notifier, TenantConfig, UNROUTED_RECEIVER};
@@ -145,11 +145,6 @@ impl StoredReceivers {
         let cluster = &self.store.cluster;
         // The sender lives as long as the handle.
         let _ = cluster.subscribe().wait_for(|map| map.version > 0).await;
-        if cluster.map().format_level < SETUP_FORMAT_LEVEL {
-            self.is_loaded.store(true, Ordering::Release);
-        }
-
-        let _ = cluster.subscribe().wait_for(|map| map.format_level >= SETUP_FORMAT_LEVEL).await;
         cluster.watch_store(|| self.refresh()).await;
     }
 
