@@ -14,7 +14,7 @@ use crate::progress::ProgressReporter;
 /// The value of each record, by collection and key.
 type RecordsByCollection = BTreeMap<String, BTreeMap<String, String>>;
 
-/// The configuration store in a manifest. Two namespaces have their own fields, which older releases use.
+/// The configuration store in a manifest. Two namespaces have their own fields, because stored backups and release 0.3.0 use them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct ConfigurationBackup {
     #[serde(default, skip_serializing_if = "Vec::is_empty")]

@@ -335,7 +335,7 @@ impl BackupJob<'_> {
         let mut chunks = source.backup(request).await.map_err(CopyError::Remote)?;
         // If this attempt fails, the next attempt reuses the files whose content is identical.
         let mut writer = ShardWriter::new(&self.part_writer, shard, self.part_bytes);
-        let header = self.write_snapshot(shard, tail.is_some(), &mut chunks, &mut writer).await?;
+        let header = self.write_snapshot(shard, &mut chunks, &mut writer).await?;
         Ok(ShardBackup {
             shard,
             seq: header.last_seq,
@@ -353,7 +353,6 @@ impl BackupJob<'_> {
     async fn write_snapshot(
         &self,
         shard: u32,
-        is_tail: bool,
         chunks: &mut ResponseStream<pb::SnapshotChunk>,
         writer: &mut ShardWriter<'_>,
     ) -> Result<pb::SnapshotHeader, CopyError> {
@@ -361,11 +360,6 @@ impl BackupJob<'_> {
         loop {
             let chunk = next_chunk(chunks).await.map_err(CopyError::Remote)?;
             header = header.or(chunk.header);
-            if header.as_ref().is_some_and(|header| header.is_tail != is_tail) {
-                let message =
-                    "the node runs an older version that cannot send WAL entries without a snapshot";
-                return Err(CopyError::Remote(Error::new(ErrorKind::Invalid, message)));
-            }
             if !chunk.data.is_empty() {
                 writer.write(&chunk.data).await.map_err(CopyError::Local)?;
                 self.progress.add_bytes(chunk.data.len());

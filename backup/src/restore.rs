@@ -13,12 +13,11 @@ use futures::{StreamExt, TryStreamExt};
 use tricord_metadata_client::{ClusterHandle, convert};
 use tricord_model::{RecordedDeletion, ShardId};
 use tricord_object_storage::StorageLocation;
-use tricord_routing::{RestoreState, STORE_FORMAT_LEVEL, ShardMap};
+use tricord_routing::ShardMap;
 use tricord_runtime::ByteThrottle;
 use tricord_wire::Resharder;
 use tricord_wire::proto::{datanode as pb, metadata};
 
-use crate::configuration::ConfigurationBackup;
 use crate::deletions::{LaterDeletions, repeat_deletions};
 use crate::manifest::{BackupManifest, ShardBackup};
 use crate::parts::{self, MAX_ATTEMPTS, MAX_CONCURRENT_TRANSFERS, RETRY_DELAY};
@@ -210,18 +209,6 @@ impl RestoreJob<'_> {
 
     /// Enters the restoring state, then checks that no client write arrived since the first check.
     async fn enter_restoring_state(&self) -> Result<()> {
-        if self.manifest.configuration != ConfigurationBackup::default() {
-            let upgraded =
-                self.cluster.wait_for(self.timeout, |map| map.format_level >= STORE_FORMAT_LEVEL).await;
-            upgraded.context(
-                "restoring this backup requires all metadata members and data nodes to be upgraded",
-            )?;
-        }
-
-        let is_supported = |map: &ShardMap| map.format_level >= RestoreState::FORMAT_LEVEL;
-        // A new cluster raises its format level within seconds. If it does not, the next call fails with an
-        // error that lists the outdated processes.
-        let _ = self.cluster.wait_for(self.timeout, is_supported).await;
         self.cluster.set_restoring(&self.manifest.name, true, None, self.timeout).await?;
         let checked = self.wait_for_state(true).await.and_then(|statuses| self.check_nodes(&statuses));
         if checked.is_err() && self.is_cluster_unchanged().await? {
@@ -347,7 +334,7 @@ impl RestoreJob<'_> {
         }
         let map = self.cluster.map();
         for (name, credential) in &self.manifest.credentials {
-            // An older release backs up a browser token without its origins, which makes it unusable.
+            // A browser token is unusable without its origins, which the backups of early releases lack.
             if credential.is_browser_token() && credential.origins.is_empty() {
                 continue;
             }

@@ -16,7 +16,6 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
 use tricord_metadata_client::is_transient;
 use tricord_model::ShardId;
-use tricord_routing::STORE_FORMAT_LEVEL;
 use tricord_runtime::ByteThrottle;
 use tricord_wire::proto::datanode as pb;
 use tricord_wire::{Error, ErrorKind, Resharder, WriteSink};
@@ -62,10 +61,6 @@ impl<'a> ReshardJob<'a> {
             "a backup with missing cold storage files can only be restored with its own shard count of {}",
             job.manifest.shards
         );
-        let upgraded = job.cluster.wait_for(job.timeout, |map| map.format_level >= STORE_FORMAT_LEVEL).await;
-        upgraded.context(
-            "changing the shard count requires all metadata members and data nodes to be upgraded",
-        )?;
 
         let name_hash = xxh3_64(job.manifest.name.as_bytes());
         let plan = job
