@@ -11,7 +11,6 @@ use serde_json::{Value, json};
 use tricord_metadata_client::namespaces::PUSHED_GROUPS;
 use tricord_metadata_client::{ClusterHandle, RecordChange};
 use tricord_model::Tenant;
-use tricord_routing::FORMAT_LEVEL;
 use tricord_runtime::now_ms;
 use tricord_testkit::{ClusterTopology, LocalCluster, RawMessage, TestClient, eventually, items};
 
@@ -160,7 +159,7 @@ async fn pushed_values_last_and_a_missed_heartbeat_opens_an_incident() -> Result
     };
     let mut cluster = LocalCluster::start(BINARY, &topology).await?;
     let store = ClusterHandle::connect(&[cluster.metadata_addresses()])?;
-    store.wait_for(TIMEOUT, |map| map.is_placed() && map.format_level == FORMAT_LEVEL).await?;
+    store.wait_ready(TIMEOUT).await?;
     let proxy = cluster.proxy()?;
     let ingesters = [cluster.ingester()?, TestClient::new(&cluster.member("ingester-2")?.http)];
 

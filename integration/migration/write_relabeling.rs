@@ -147,9 +147,7 @@ async fn rules_apply_on_every_ingester_and_survive_restarts() -> Result<()> {
     };
     let report = relabel(&["set", &file, "--dry-run", "--match", "trial"]).await?;
     ensure!(report.starts_with("2 series before, 1 after"), "{report}");
-    // The new cluster may still be raising its format level.
-    let set = ["set", file.as_str(), "--revision", "0"];
-    eventually(TIMEOUT, || relabel(&set)).await?;
+    relabel(&["set", file.as_str(), "--revision", "0"]).await?;
     ensure!(relabel(&["get"]).await? == RULES);
     for (ingester, name) in ingesters {
         eventually(ACTIVATION_TIMEOUT, || check_stored_as(ingester, &proxy, name, "{}")).await?;

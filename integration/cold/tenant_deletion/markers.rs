@@ -69,7 +69,7 @@ pub(super) async fn write_configuration(
         ["table", "rule", "relabel", "token", "record"].map(|kind| marker(tenant, kind, 0));
 
     let store = ClusterHandle::connect(&metadata.split(',').map(str::to_owned).collect::<Vec<_>>())?;
-    store.wait_for(TIMEOUT, |map| map.format_level >= tricord_routing::FORMAT_LEVEL).await?;
+    store.wait_ready(TIMEOUT).await?;
     for namespace in [namespaces::VIEWS, namespaces::EDIT_LOCKS, namespaces::PROFILE_REQUESTS] {
         let changes = vec![RecordChange { key: record.clone(), value: Some("{}".into()) }];
         store.commit_records(&namespace.collection(&Tenant::new(tenant)?), 0, 1, changes).await?;
