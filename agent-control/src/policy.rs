@@ -33,7 +33,7 @@ static NO_EVIDENCE: RevisionEvidence = RevisionEvidence {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum RevisionStanding {
-    /// Stored by a release that kept no evidence. It counts as run, but failures can halt it.
+    /// Stored by release 0.3.0 or earlier, which kept no evidence. It counts as run, but failures can halt it.
     #[default]
     Presumed,
     /// Neither complete nor restorable before an agent has run it.
@@ -166,7 +166,7 @@ impl PolicySet {
 
     /// Returns a tag that changes with every edit and halt of `policy`.
     pub(crate) fn etag(&self, policy: &AgentPolicy) -> ETag {
-        // Every release must compute the same tag, and a standing changes only together with a revision's number.
+        // Release 0.3.0 must compute the same tag, and a standing changes only together with a revision's number.
         let mut edited = policy.clone();
         for revision in edited.fallbacks.iter_mut().chain([&mut edited.current]) {
             revision.standing = RevisionStanding::default();

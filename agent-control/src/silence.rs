@@ -18,7 +18,7 @@ const ENDED_SILENCE_TTL_MS: i64 = 10_000;
 /// A connected agent that should run a revision.
 struct Member<'a> {
     uid: &'a str,
-    /// `None` if only an older release has handled the agent's messages.
+    /// `None` if only proxies of release 0.3.0 have handled the agent's messages.
     observation: Option<Observation>,
     last_seen_ms: i64,
     last_silence: Option<Range<i64>>,

@@ -52,7 +52,7 @@ pub(crate) struct TenantState {
     pub(crate) alerts: RecordTable<Alert>,
     pub(crate) silences: RecordTable<Silence>,
     pub(crate) overrides: RecordTable<ScheduleOverride>,
-    /// By override ID. The lease holder adds those of restored overrides and of older releases.
+    /// By override ID. The lease holder adds those of overrides that were restored, or stored by release 0.3.0.
     pub(crate) override_signatures: RecordTable<OverrideSignatures>,
     /// By group ID. A group has no record before its first flush.
     pub(crate) groups: RecordTable<GroupRecord>,

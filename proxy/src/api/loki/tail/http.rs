@@ -86,7 +86,8 @@ fn parse_checkpoint(proxy: &Proxy, text: &str) -> Result<Option<TailCheckpoint>,
     })
 }
 
-/// Returns only the cursor during an upgrade, because the client may reconnect to a proxy that rejects anything else.
+/// Returns only the cursor during an upgrade, because the client may reconnect to a proxy of release 0.3.0, which
+/// rejects anything else.
 fn format_checkpoint(proxy: &Proxy, checkpoint: &TailCheckpoint) -> String {
     let map = proxy.scatter().cluster().map();
     let mut proxies = map.nodes.iter().filter(|node| node.alive && node.role.as_str() == "proxy");
