@@ -78,31 +78,6 @@ pub fn check_log_filter(filter: &str) -> Result<(), LogFilterError> {
     parse_filter(filter).map(|_| ())
 }
 
-/// Modules of released versions, and the crates that now contain some or all of their code.
-const MOVED_TARGETS: [(&str, &str); 5] = [
-    ("tricord::server::ruler", "tricord_ruler_backend"),
-    ("tricord::server::sign_in", "tricord_sessions"),
-    ("tricord_runtime::server", "tricord_http_server"),
-    ("tricord_runtime::telemetry", "tricord_telemetry"),
-    ("tricord_runtime::web", "tricord_auth"),
-];
-
-/// Prepends equivalent directives for code that has moved, so that existing filters keep matching.
-fn with_moved_targets(filter: &str) -> String {
-    let mut directives = Vec::new();
-    for directive in filter.split(',') {
-        let (target, level) = directive.split_once('=').unwrap_or((directive, "trace"));
-        for (old, new) in MOVED_TARGETS {
-            let is_parent = old.strip_prefix(target).is_some_and(|rest| rest.starts_with("::"));
-            if is_parent || target.starts_with(old) {
-                directives.push(format!("{new}={level}"));
-            }
-        }
-    }
-    directives.push(filter.to_owned());
-    directives.join(",")
-}
-
 fn parse_filter(filter: &str) -> Result<EnvFilter, LogFilterError> {
     // These crates are silenced unless the filter names them. openraft logs every election step at info
     // level, and several errors per second while a member is unreachable, which the metadata service already
@@ -110,27 +85,9 @@ fn parse_filter(filter: &str) -> Result<EnvFilter, LogFilterError> {
     // several lines for every MCP request.
     let noisy_crates =
         ["openraft", "rmcp", "rustls_platform_verifier"].into_iter().filter(|name| !filter.contains(name));
-    let directives =
-        noisy_crates.fold(with_moved_targets(filter), |filter, name| format!("{name}=off,{filter}"));
+    let directives = noisy_crates.fold(filter.to_owned(), |filter, name| format!("{name}=off,{filter}"));
     EnvFilter::builder()
         .with_default_directive(LevelFilter::INFO.into())
         .parse(directives)
         .map_err(|error| LogFilterError { filter: filter.to_owned(), reason: error.to_string() })
-}
-
-#[cfg(test)]
-mod tests {
-    use tracing::Level;
-
-    use super::*;
-
-    #[test]
-    fn filters_on_released_targets_match_the_moved_code() {
-        let filter = parse_filter("warn,tricord_runtime::server=debug,tricord::server=debug").unwrap();
-        tracing::subscriber::with_default(tracing_subscriber::registry().with(filter), || {
-            assert!(tracing::enabled!(target: "tricord_http_server::server", Level::DEBUG));
-            assert!(tracing::enabled!(target: "tricord_ruler_backend::inspection", Level::DEBUG));
-            assert!(!tracing::enabled!(target: "tricord_auth::oidc", Level::DEBUG));
-        });
-    }
 }
