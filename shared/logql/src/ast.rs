@@ -162,11 +162,6 @@ pub enum LabelSelector {
     Matching(Matcher),
 }
 
-/// The former name of [`LabelSelector`].
-#[deprecated(note = "renamed to `LabelSelector`")]
-// A type alias would not allow importing the variants.
-pub use self::LabelSelector as LabelPick;
-
 /// A metric expression.
 #[derive(Clone, Debug, PartialEq)]
 pub enum MetricExpr {
@@ -338,10 +333,6 @@ pub struct VectorMatching {
     /// `group_left` or `group_right`, with the labels to copy from the "one" side.
     pub group: Option<(Side, Vec<String>)>,
 }
-
-/// The former name of [`VectorMatching`].
-#[deprecated(note = "renamed to `VectorMatching`")]
-pub type Matching = VectorMatching;
 
 /// The "many" side of a many-to-one match.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

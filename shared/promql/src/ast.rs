@@ -227,10 +227,6 @@ pub enum Cardinality {
     ManyToMany,
 }
 
-/// The former name of [`VectorMatching`].
-#[deprecated(note = "renamed to `VectorMatching`")]
-pub type Matching = VectorMatching;
-
 /// The vector matching modifiers of a binary operator.
 #[derive(Clone, Debug)]
 pub struct VectorMatching {

@@ -114,11 +114,6 @@ pub enum StructuralResult {
     Both,
 }
 
-/// The former name of [`StructuralResult`].
-#[deprecated(note = "renamed to `StructuralResult`")]
-// A type alias would not allow importing the variants.
-pub use self::StructuralResult as Form;
-
 /// An aggregate filter such as `avg(duration) > 2s`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Aggregate {
@@ -318,11 +313,6 @@ pub enum SecondStage {
     /// Keeps the points that satisfy a comparison with a number.
     Filter(Op, f64),
 }
-
-/// The former name of [`SecondStage`].
-#[deprecated(note = "renamed to `SecondStage`")]
-// A type alias would not allow importing the variants.
-pub use self::SecondStage as Second;
 
 impl Intrinsic {
     /// Every intrinsic with its canonical name and its alternative name, which is empty if there is none.
