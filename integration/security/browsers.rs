@@ -66,10 +66,9 @@ async fn only_ui_files_are_public() -> Result<()> {
         ("GET", "/", 307),
         ("GET", "/ui", 307),
         ("GET", "/ui/", 307),
-        ("GET", "/ui/cluster", 307),
         ("GET", "/ui/status", 200),
         ("HEAD", "/ui/status", 200),
-        ("POST", "/ui/cluster", 401),
+        ("POST", "/ui/status", 401),
         ("GET", "/uix", 401),
         ("GET", "/api/v1/status/cluster", 401),
         ("GET", "/api/v1/query?query=1", 401),
@@ -89,7 +88,7 @@ async fn only_ui_files_are_public() -> Result<()> {
         let status = raw_status(tricord.http(), path).await?;
         ensure!(status == expected, "{path}: {status}");
     }
-    let status = raw_status(tricord.otlp_http(), "/ui/cluster").await?;
+    let status = raw_status(tricord.otlp_http(), "/ui/status").await?;
     ensure!(status == 401, "the OTLP port has no public files, but responded with {status}");
 
     // Only requests from the UI lose the challenge.

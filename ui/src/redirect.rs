@@ -1,20 +1,17 @@
-//! Redirects browsers from `/`, `/ui` and `/ui/` to the overview screen, and from `/ui/cluster` to the Status
-//! screen.
+//! Redirects browsers from `/`, `/ui` and `/ui/` to the overview screen.
 
 use axum::Router;
-use axum::extract::{OriginalUri, Request};
+use axum::extract::Request;
 use axum::handler::Handler;
 use axum::http::{Method, StatusCode, header};
 use axum::response::{IntoResponse, Response};
-use axum::routing::{any, get};
+use axum::routing::any;
 
 /// Each path with its target. The targets are relative, so that they work under a reverse proxy's prefix.
 const REDIRECTS: [(&str, &str); 3] = [("/", "ui/overview"), ("/ui", "ui/overview"), ("/ui/", "overview")];
 
 pub(crate) fn routes<T: 'static>(not_found: impl Handler<T, ()>) -> Router {
-    let router = Router::new().route("/ui/cluster", get(redirect_to_status));
-
-    REDIRECTS.into_iter().fold(router, |router, (path, target)| {
+    REDIRECTS.into_iter().fold(Router::new(), |router, (path, target)| {
         let not_found = not_found.clone();
         let handler = move |request: Request| async move {
             if is_from_browser(&request) {
@@ -24,12 +21,6 @@ pub(crate) fn routes<T: 'static>(not_found: impl Handler<T, ()>) -> Router {
         };
         router.route(path, any(handler))
     })
-}
-
-async fn redirect_to_status(OriginalUri(uri): OriginalUri) -> Response {
-    // The server ignores a trailing slash, but the browser resolves the target below it.
-    let target = if uri.path().ends_with('/') { "../status" } else { "status" };
-    redirect(target, uri.query())
 }
 
 fn is_from_browser(request: &Request) -> bool {

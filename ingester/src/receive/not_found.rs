@@ -125,7 +125,7 @@ mod tests {
         ] {
             assert!(is_write_path(path), "{path}");
         }
-        for path in ["/", "/api/v1/query", "/metrics", "/api/v1/labels", "/ui/cluster"] {
+        for path in ["/", "/api/v1/query", "/metrics", "/api/v1/labels", "/ui/status"] {
             assert!(!is_write_path(path), "{path}");
         }
     }
