@@ -57,3 +57,5 @@ SELECT generate_series(1, cardinality(s)) s FROM (SELECT ARRAY[7, 8] s) t ORDER 
 -- rows: [[1], [2]]
 SELECT array_prepend(s, ARRAY[0]) FROM (SELECT generate_series(1, 2) s) t ORDER BY s
 -- rows: [[[1, 0]], [[2, 0]]]
+SELECT n, s FROM (SELECT cardinality(s) n FROM (SELECT ARRAY[7, 8] s) a) b, (SELECT generate_series(1, 2) s) t ORDER BY s
+-- rows: [[2, 1], [2, 2]]

@@ -7,8 +7,10 @@ SELECT j->>'k' = 'x', j->>'k' LIKE 'x%', j->>'k' || 'y', (j->'n')::int + 1, json
 -- rows: [[true, true, "xy", 6, "number", "object", 0]]
 SELECT j->>'k', j ? 'k', j @> '{}', json_typeof(j), j::json->>'k' FROM (VALUES (''), ('{"k":1'), ('{"k":1,}'), ('{"k":1} x'), ('{"k":1,"l":tru}'), ('{"k":1,2:3}')) t(j) GROUP BY 1, 2, 3, 4, 5
 -- tricord rows: [[null, null, null, null, null]]
-SELECT '{"k": 1, "k": 2}'->>'k', json_keys('{"k": 1, "k": 2}'), json_array_elements('[1, "y"]'), cardinality(json_array_elements('[1]'))
--- tricord rows: [["1", ["k", "k"], ["1", "\"y\""], 1]]
+SELECT '{"k": 1, "k": 2}'->>'k', json_keys('{"k": 1, "k": 2}'), cardinality(json_array_elements('[1]'))
+-- tricord rows: [["1", ["k", "k"], 1]]
+SELECT e::text FROM (SELECT json_array_elements('[1, 2]') e) t ORDER BY 1
+-- rows: [["1"], ["2"]]
 SELECT unnest(json_array_elements('[1, "y"]'::json)) ORDER BY 1
 -- tricord rows: [["\"y\""], ["1"]]
 

@@ -2,7 +2,7 @@
 
 mod planner;
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
 use std::convert::Infallible;
 use std::ops::ControlFlow;
 
@@ -14,8 +14,8 @@ use tricord_sql::functions::scalar_function;
 
 use super::call_syntax;
 use super::calls::{as_call, function_name, positional, reads_columns, take};
-use super::syntax::{column_name, group_keys, item_name};
-use crate::traversal::{visit_expressions, visit_mut};
+use super::syntax::group_keys;
+use crate::traversal::visit_mut;
 pub(super) use planner::UnnestPlanner;
 
 /// Returns the name of each column of a set-returning function, and the function that returns its values as an
@@ -40,8 +40,7 @@ fn function_columns(name: &str) -> Option<&'static [(&'static str, &'static str)
 pub(super) fn rewrite_query(query: &mut Query) {
     let mut names = UsedNames::default();
     let ControlFlow::Continue(()) = visit_mut(query, &mut names);
-    let ControlFlow::Continue(()) =
-        visit_mut(query, &mut SetFunctionRewriter { names, array_outputs: Vec::new() });
+    let ControlFlow::Continue(()) = visit_mut(query, &mut SetFunctionRewriter { names });
 }
 
 /// The names that occur anywhere in a query, in lowercase.
@@ -50,8 +49,6 @@ struct UsedNames {
     /// The references to columns, with their table if they have one.
     columns: HashSet<String>,
     output_aliases: HashSet<String>,
-    /// How often each column is passed to a function of arrays.
-    arrays: HashMap<String, usize>,
 }
 
 impl VisitorMut for UsedNames {
@@ -67,13 +64,6 @@ impl VisitorMut for UsedNames {
     }
 
     fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Infallible> {
-        if let Some((_, arguments)) =
-            as_call(expr).filter(|(name, _)| takes_arrays(name) && !takes_element_first(name))
-            && let Some(column) = arguments.first().and_then(|array| column_name(array))
-        {
-            *self.arrays.entry(column).or_default() += 1;
-        }
-
         match expr {
             Expr::Identifier(name) => self.columns.insert(name.value.to_lowercase()),
             Expr::CompoundIdentifier(parts) => {
@@ -88,8 +78,6 @@ impl VisitorMut for UsedNames {
 
 struct SetFunctionRewriter {
     names: UsedNames,
-    /// For each enclosing `SELECT`, the result columns that the rest of the query uses as arrays.
-    array_outputs: Vec<HashSet<String>>,
 }
 
 impl VisitorMut for SetFunctionRewriter {
@@ -100,29 +88,9 @@ impl VisitorMut for SetFunctionRewriter {
         ControlFlow::Continue(())
     }
 
-    fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<Infallible> {
-        let outputs = select.projection.iter().filter_map(item_name);
-        let mut arrays: HashSet<String> =
-            outputs.filter(|name| self.names.arrays.contains_key(name)).collect();
-
-        // Within the `SELECT`, such a name refers to one of its inputs.
-        if !arrays.is_empty() {
-            let mut inner = UsedNames::default();
-            let ControlFlow::Continue(()) = visit_mut(select, &mut inner);
-            arrays.retain(|name| self.names.arrays.get(name) > inner.arrays.get(name));
-        }
-
-        self.array_outputs.push(arrays);
-        ControlFlow::Continue(())
-    }
-
     fn post_visit_select(&mut self, select: &mut Select) -> ControlFlow<Infallible> {
-        let arrays = self.array_outputs.pop().unwrap_or_default();
         for item in &mut select.projection {
-            let is_used_as_array = item_name(item).is_some_and(|name| arrays.contains(&name));
-            if let SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } = item
-                && !is_released_list(expr, is_used_as_array)
-            {
+            if let SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } = item {
                 unnest_calls(expr);
             }
         }
@@ -276,28 +244,6 @@ fn takes_arrays(function: &str) -> bool {
     ["array_", "list_"].iter().any(|prefix| function.starts_with(prefix))
         || function.ends_with(" any")
         || ["unnest", "cardinality", "empty", "flatten", "make_array", "arrow_typeof"].contains(&function)
-}
-
-/// Returns whether the first argument of an array function is an element. `ARRAY[…]` has become `make_array`.
-fn takes_element_first(function: &str) -> bool {
-    let operation = function.trim_start_matches("array_").trim_start_matches("list_");
-    ["make_array", "agg", "prepend", "push_front", "repeat"].contains(&operation)
-}
-
-/// Returns whether a result column is a call that remains an array: one whose name the query uses as an array, or
-/// `json_array_elements` of text without a cast.
-fn is_released_list(expr: &mut Expr, is_used_as_array: bool) -> bool {
-    let Some((name, arguments)) = as_call(expr) else { return false };
-    if is_used_as_array && ["generate_series", "json_array_elements"].contains(&name.as_str()) {
-        return true;
-    }
-
-    let find_cast = |part: &Expr| match part {
-        Expr::Function(call) if function_name(&call.name).starts_with("json") => ControlFlow::Break(()),
-        _ => ControlFlow::Continue(()),
-    };
-    name == "json_array_elements"
-        && arguments.iter().all(|json| visit_expressions(&**json, find_cast).is_continue())
 }
 
 /// Wraps the set-returning functions of a result column in `unnest`. `generate_series` and `json_array_elements`
