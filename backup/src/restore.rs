@@ -13,7 +13,7 @@ use futures::{StreamExt, TryStreamExt};
 use tricord_metadata_client::{ClusterHandle, convert};
 use tricord_model::{RecordedDeletion, ShardId};
 use tricord_object_storage::StorageLocation;
-use tricord_routing::ShardMap;
+use tricord_routing::{ShardMap, not_finalized_message};
 use tricord_runtime::ByteThrottle;
 use tricord_wire::Resharder;
 use tricord_wire::proto::{datanode as pb, metadata};
@@ -28,6 +28,8 @@ use reshard::ReshardJob;
 
 /// Poll interval while data nodes enter or leave the restoring state.
 const STATE_POLL_INTERVAL: Duration = Duration::from_millis(50);
+/// The data format of the previous release, which a cluster keeps until its upgrade is finalized.
+const PREVIOUS_STORE_FORMAT: u32 = 9;
 
 /// The parameters of [`restore_backup`].
 #[derive(Clone, Copy, Debug)]
@@ -99,6 +101,8 @@ async fn restore_pinned(
         "not every shard has a primary; check that the cluster is initialized (`tricord cluster init`) \
          and that its data nodes are running",
     )?;
+    manifest.copies.iter().try_for_each(|copy| check_store_format(copy.store_format, &map))?;
+
     let is_resharding = map.shard_count() != manifest.shards;
     let throttle = Arc::new(ByteThrottle::new(max_bytes_per_s));
     let mut job = RestoreJob { cluster, location, manifest, is_resharding, throttle, timeout, reporter };
@@ -197,6 +201,14 @@ fn check_contents(manifest: &BackupManifest, allow_partial: bool, reporter: Prog
             "the backup is missing cold storage file {name}; use --partial to restore the other data"
         );
         reporter.report_message(format!("cold storage file {name} is skipped: it is not in the backup"));
+    }
+    Ok(())
+}
+
+/// Rejects data that would prevent the cluster's rollback to the previous release.
+fn check_store_format(format: u32, map: &ShardMap) -> Result<()> {
+    if format > PREVIOUS_STORE_FORMAT && !map.is_finalized() {
+        bail!("{}", not_finalized_message(&format!("a backup of data format {format}")));
     }
     Ok(())
 }
@@ -470,5 +482,24 @@ impl RestoreJob<'_> {
             bail!("shard {shard} lost its restored data; empty all data directories and restore again");
         }
         Ok(is_primary && config.in_sync.len() >= map.min_insync as usize)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tricord_routing::{FORMAT_LEVEL, PREVIOUS_FORMAT_LEVEL};
+
+    use super::*;
+
+    #[test]
+    fn new_data_format_is_restored_only_into_a_finalized_cluster() {
+        for (format, format_level, is_accepted) in [
+            (PREVIOUS_STORE_FORMAT, PREVIOUS_FORMAT_LEVEL, true),
+            (PREVIOUS_STORE_FORMAT + 1, PREVIOUS_FORMAT_LEVEL, false),
+            (PREVIOUS_STORE_FORMAT + 1, FORMAT_LEVEL, true),
+        ] {
+            let result = check_store_format(format, &ShardMap { format_level, ..ShardMap::default() });
+            assert_eq!(result.is_ok(), is_accepted, "format {format} at level {format_level}");
+        }
     }
 }
