@@ -79,8 +79,12 @@ impl GroupEvaluator {
 
         // The previous ruler may not have sent the alerts that its last evaluation resolved, and may have stopped
         // within the next evaluation.
+        let adopts_output = state.adopts_stored_output(schedule);
         for eval_ms in [schedule.at_or_before(last.eval_ms - 1), last.eval_ms, schedule.after(last.eval_ms)] {
-            if replay_start.eval_ms < eval_ms && eval_ms <= now_ms.saturating_add(CLOCK_SKEW_MS) {
+            if adopts_output
+                && replay_start.eval_ms < eval_ms
+                && eval_ms <= now_ms.saturating_add(CLOCK_SKEW_MS)
+            {
                 let output = self.read_output(group, state.query_time_ms(eval_ms)).await?;
                 state.add_stored_output(schedule, eval_ms, &output);
             }

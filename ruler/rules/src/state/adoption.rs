@@ -23,6 +23,13 @@ pub(super) struct StoredOutput {
 }
 
 impl GroupState {
+    /// Returns whether [`Self::add_stored_output`] uses the output of any rule.
+    #[must_use]
+    pub fn adopts_stored_output(&self, schedule: &GroupSchedule) -> bool {
+        !self.group.align_to_interval
+            || self.group.rules.iter().any(|rule| rule.late_data_policy(schedule.interval_ms()).is_some())
+    }
+
     /// Adds the stored output of a future evaluation, in the format of [`Self::rebuild`]. Each rule adopts its part after
     /// it has repeated that evaluation. Add evaluations in time order.
     pub fn add_stored_output(&mut self, schedule: &GroupSchedule, eval_ms: i64, output: &[QueryValue]) {
