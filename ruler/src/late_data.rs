@@ -319,7 +319,7 @@ impl RuleTracker {
             return Ok(Finding::Corrections(BTreeMap::new()));
         }
 
-        let written = evaluator.read_samples(&rule.name, Vec::new(), grid.start_ms..time_ms).await?;
+        let written = evaluator.read_recorded(rule, grid.start_ms..time_ms).await?;
         let trusted_until_ms = time_ms - trend.min_age_ms();
         Ok(Finding::Corrections(restore::find_missed_values(rule, &series, grid, trusted_until_ms, &written)))
     }

@@ -7,7 +7,7 @@ use tricord_model::{Labels, METRIC_NAME, Matcher, SeriesPoints, Tenant};
 use tricord_promql::ast::{Duration, MatrixSelector, VectorSelector};
 use tricord_promql::value::{EvalGrid, QueryValue};
 use tricord_rules::{
-    EvaluationSettings, GroupSchedule, GroupState, Outage, QueryLanguage, RuleExpression, RuleGroup,
+    EvaluationSettings, GroupSchedule, GroupState, Outage, QueryLanguage, Rule, RuleExpression, RuleGroup,
 };
 
 use crate::backend::{BackendError, QueryScope};
@@ -182,6 +182,16 @@ impl GroupEvaluator {
         range_ms: Range<i64>,
     ) -> Result<Vec<(Labels, SeriesPoints)>, BackendError> {
         self.read_samples_of(std::slice::from_ref(&self.key.tenant), metric, matchers, range_ms).await
+    }
+
+    /// Returns the samples of the series that have the name and labels of a recording rule.
+    pub(crate) async fn read_recorded(
+        &self,
+        rule: &Rule,
+        range_ms: Range<i64>,
+    ) -> Result<Vec<(Labels, SeriesPoints)>, BackendError> {
+        let matchers = rule.labels.iter().map(|(name, value)| Matcher::equal(name, value)).collect();
+        self.read_samples(&rule.name, matchers, range_ms).await
     }
 
     /// Like [`Self::read_samples`], but for any tenants.

@@ -410,9 +410,7 @@ impl RuleRecheck<'_> {
     }
 
     async fn read_recorded(&self, range_ms: Range<i64>) -> Result<BTreeMap<Labels, SeriesPoints>, String> {
-        let matchers = self.rule.labels.iter().map(|(name, value)| Matcher::equal(name, value)).collect();
-        let series = self.recheck.evaluator.read_samples(&self.rule.name, matchers, range_ms).await?;
-        Ok(series.into_iter().collect())
+        Ok(self.recheck.evaluator.read_recorded(self.rule, range_ms).await?.into_iter().collect())
     }
 
     /// Repeats the completed evaluations after `after_ms`, with one range query if possible.
