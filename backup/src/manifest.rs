@@ -65,7 +65,7 @@ pub struct BackupManifest {
     /// The recent deletes and erasures that preceded the backup. `None` if they are unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(crate) data_deletions: Option<Vec<RecordedDeletion>>,
-    /// Whether reading the deletes and erasures failed. Backups of 0.3.0 and earlier lack `data_deletions` without one.
+    /// Whether reading the deletes and erasures failed. Backups of 0.3.0 and earlier omit `data_deletions` without one.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub(crate) lacks_deletions: bool,
     /// Whether reading the configuration store failed, so that collections may be missing.

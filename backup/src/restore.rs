@@ -346,7 +346,7 @@ impl RestoreJob<'_> {
         }
         let map = self.cluster.map();
         for (name, credential) in &self.manifest.credentials {
-            // A browser token is unusable without its origins, which the backups of early releases lack.
+            // A browser token is unusable without its origins, which the backups of early releases omit.
             if credential.is_browser_token() && credential.origins.is_empty() {
                 continue;
             }

@@ -61,7 +61,7 @@ fn store_error(error: WireError) -> Error {
     match error.kind {
         ErrorKind::Limit => Error::TooLarge(error.message),
         ErrorKind::Corrupt => Error::Internal(error.message),
-        // This is the response while a metadata member runs release 0.3.0, which lacks the namespace.
+        // This is the response while a metadata member runs release 0.3.0, which does not know the namespace.
         ErrorKind::Invalid => unavailable(format!("{}; upgrade all metadata members", error.message)),
         _ => unavailable(format!("the configuration store is unavailable: {}", error.message)),
     }
