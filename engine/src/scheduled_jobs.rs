@@ -280,8 +280,11 @@ pub async fn read_expiry_clock(engine: &Engine, context: &QueryContext) -> Resul
     let status = tokio::time::timeout_at(context.deadline.into(), node.status(request))
         .await
         .map_err(|_| unavailable())??;
+
+    // A node that is still starting reports no grace period.
+    let grace_ms = status.retention_grace_ms.ok_or_else(unavailable)?;
     let now_ms = status.expiry_time_ms.unwrap_or(i64::MAX).min(tricord_runtime::now_ms());
-    Ok((now_ms, status.retention_grace_ms()))
+    Ok((now_ms, grace_ms))
 }
 
 async fn expire_job(
