@@ -111,7 +111,6 @@ pub async fn find(
             max_trace_ns: 0,
             limit,
             spans_per_trace: 0,
-            select: Vec::new(),
             ids_only: false,
         }),
         TraceSelection::Query { query, range } => FragmentBody::Traceql(TraceqlSearch {

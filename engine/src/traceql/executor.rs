@@ -269,9 +269,7 @@ impl<'a> TraceQueryExecutor<'a> {
     pub async fn search(&self, query: SearchQuery) -> Result<PartialList<TraceSummary>, Error> {
         let mut mentions = TagMentions::default();
         for condition in &query.conditions {
-            if let SpanField::Any(name) | SpanField::Resource(name) | SpanField::Anywhere(name) =
-                &condition.field
-            {
+            if let SpanField::Resource(name) | SpanField::Anywhere(name) = &condition.field {
                 mentions.add(name);
             }
         }

@@ -179,7 +179,6 @@ mod tests {
             max_trace_ns: 0,
             limit: 5,
             spans_per_trace: 1,
-            select: vec![],
             ids_only: false,
         };
         assert_eq!(count(TraceSearchRequest::Legacy(legacy)), 1);

@@ -1,6 +1,5 @@
 //! Runs trace fragments on a server with the Tempo HTTP API.
 
-mod conditions;
 mod json;
 mod metrics;
 mod search;

@@ -3,8 +3,6 @@
 
 mod batch;
 mod batch_columns;
-mod compare;
-mod filter;
 mod indexed_lists;
 mod large_traces;
 mod lists;
@@ -16,6 +14,7 @@ mod rollup;
 pub mod sample;
 mod search;
 mod span_reader;
+mod tag_values;
 #[cfg(test)]
 mod tests;
 mod traceql;

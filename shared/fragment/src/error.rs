@@ -1,6 +1,6 @@
-//! Errors in decoding fragments and partials.
+//! Errors in decoding fragments and partials, and in compiling searches.
 
-/// An error in decoding a fragment or partial.
+/// An error in decoding a fragment or partial, or in compiling a search.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The bytes are not a valid encoding of this version or an older one.
@@ -24,4 +24,7 @@ pub enum Error {
         /// The latest version that this node supports.
         supported: u8,
     },
+    /// A search has no TraceQL equivalent.
+    #[error("invalid trace search: {0}")]
+    Search(String),
 }

@@ -1,6 +1,10 @@
 //! Fragments and results for trace queries: lookups by ID, searches and metric queries.
 
+mod compile;
+
 use serde::{Deserialize, Serialize};
+
+pub use compile::{Dialect, tag_locations};
 
 /// A trace lookup by ID.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -13,7 +17,8 @@ pub struct TraceById {
     pub end_ns: u64,
 }
 
-/// A search for traces with at least one span that satisfies all conditions.
+/// A search for traces with at least one span that satisfies all conditions. The receiver compiles it with
+/// [`SearchQuery::to_traceql`], because the text of a query cannot express tags.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct SearchQuery {
     /// The conditions, which a single span must all satisfy.
@@ -30,11 +35,7 @@ pub struct SearchQuery {
     pub limit: u32,
     /// Maximum number of matching spans to return per trace.
     pub spans_per_trace: u32,
-    /// Fields to return for matching spans, in addition to those in the conditions.
-    #[serde(default)]
-    pub select: Vec<SpanField>,
-    /// Whether the caller reads only the ID and start time of each summary. Older data nodes ignore this field
-    /// and return complete summaries.
+    /// Whether the caller reads only the ID and start time of each summary.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub ids_only: bool,
 }
@@ -94,50 +95,16 @@ pub enum SpanField {
     Duration,
     /// The span's status: `ok`, `error` or `unset`.
     Status,
-    /// The span's kind: `server`, `client`, …
-    Kind,
     /// The name of the trace's root span.
     RootName,
     /// The service of the trace's root span.
     RootServiceName,
-    /// The duration of the whole trace, in nanoseconds.
-    TraceDuration,
-    /// An attribute of the span or of its resource.
-    Any(String),
-    /// An attribute of the span.
-    Span(String),
     /// An attribute of the resource.
     Resource(String),
-    /// An attribute of the instrumentation scope.
-    Scope(String),
-    /// An attribute of one of the span's events.
-    Event(String),
-    /// An attribute of one of the span's links.
-    Link(String),
     /// An attribute of the span, its resource, scope, events or links, or a tag that Jaeger derives from
     /// other span fields (`error`, `span.kind`, …). Values of every type can be compared with strings,
     /// because Jaeger queries contain only strings.
     Anywhere(String),
-    /// The message of the span's status.
-    StatusMessage,
-    /// The name of the instrumentation scope.
-    ScopeName,
-    /// The version of the instrumentation scope.
-    ScopeVersion,
-    /// The name of one of the span's events.
-    EventName,
-    /// The trace ID, as 32 hex digits.
-    TraceId,
-    /// The span ID, as 16 hex digits.
-    SpanId,
-    /// The parent span ID, as 16 hex digits. A root span has none.
-    ParentId,
-    /// The trace ID of one of the span's links.
-    LinkTraceId,
-    /// The span ID of one of the span's links.
-    LinkSpanId,
-    /// Time from the span's start to one of its events, in nanoseconds.
-    EventTimeSinceStart,
 }
 
 /// The comparison operator of a condition.
@@ -146,22 +113,12 @@ pub enum SpanField {
 pub enum ComparisonOp {
     /// `=`
     Equal,
-    /// `!=`
-    NotEqual,
-    /// `<`
-    Less,
     /// `<=`
     LessOrEqual,
-    /// `>`
-    Greater,
     /// `>=`
     GreaterOrEqual,
     /// `=~`, anchored
     Regex,
-    /// `!~`, anchored
-    NotRegex,
-    /// `!= nil`
-    Exists,
     /// `= nil`
     NotExists,
 }
@@ -170,15 +127,11 @@ pub enum ComparisonOp {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ConditionValue {
-    /// A string, which is also used for statuses and span kinds.
+    /// A string, which is also used for statuses.
     Text(String),
-    /// An integer; nanoseconds for durations.
+    /// A duration in nanoseconds.
     Int(i64),
-    /// A float.
-    Float(f64),
-    /// A boolean.
-    Bool(bool),
-    /// No value, for `Exists` and `NotExists`.
+    /// No value, for `NotExists`.
     Nil,
 }
 
@@ -191,9 +144,7 @@ pub struct SpanCondition {
     pub op: ComparisonOp,
     /// The value to compare with.
     pub value: ConditionValue,
-    /// Whether strings match by case-insensitive substring. Numbers and booleans always match exactly. Older
-    /// data nodes ignore this field and match strings exactly.
-    #[serde(default)]
+    /// Whether strings match by case-insensitive substring. Numbers and booleans always match exactly.
     #[serde(rename = "is_part")]
     pub is_substring: bool,
 }

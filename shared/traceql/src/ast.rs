@@ -161,6 +161,15 @@ pub enum Expr {
     Binary(Op, Box<Self>, Box<Self>),
 }
 
+impl Expr {
+    /// Joins conditions with `&&`. Returns `true` if there are none.
+    #[must_use]
+    pub fn all(conditions: impl IntoIterator<Item = Self>) -> Self {
+        let join = |left: Self, right: Self| Self::Binary(Op::And, Box::new(left), Box::new(right));
+        conditions.into_iter().reduce(join).unwrap_or(Self::Value(Value::Bool(true)))
+    }
+}
+
 /// A reference to an intrinsic field or a named attribute.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Attribute {
@@ -170,6 +179,21 @@ pub enum Attribute {
     Named(Scope, String),
     /// An attribute of the span's parent.
     OfParent(Box<Self>),
+    /// An attribute in a search by tags. It has no syntax, so a tree that contains it does not print as a query.
+    Tag(Box<TagAttribute>),
+}
+
+/// An attribute whose values are all strings, as the tags of Jaeger's and Tempo's searches are. Unlike a named
+/// attribute, it has every value of a repeated key, and the elements of an array of mixed types.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct TagAttribute {
+    /// The scope, other than [`Scope::Any`].
+    pub scope: Scope,
+    /// The key.
+    pub key: String,
+    /// The searched string. A value of another type counts as this string if the string can be parsed to it, as
+    /// `0.50` can to 0.5, or JSON to an array. Otherwise it is omitted. Without an operand, all values are formatted.
+    pub operand: Option<String>,
 }
 
 /// The scope in which an attribute is looked up.
@@ -409,6 +433,7 @@ impl Attribute {
     pub fn of_many(&self) -> Option<Scope> {
         match self {
             Self::Named(scope @ (Scope::Event | Scope::Link), _) => Some(*scope),
+            Self::Tag(tag) if matches!(tag.scope, Scope::Event | Scope::Link) => Some(tag.scope),
             Self::Intrinsic(Intrinsic::EventName | Intrinsic::EventTimeSinceStart | Intrinsic::EventTime) => {
                 Some(Scope::Event)
             }

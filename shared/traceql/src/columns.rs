@@ -21,11 +21,16 @@ pub trait Dictionary {
     /// Returns the value of a code.
     fn value(&self, code: u32) -> AttributeValues<'_>;
 
+    /// Returns whether the rows with a code may have further values. Such rows pass every test.
+    fn may_omit_values(&self, _code: u32) -> bool {
+        false
+    }
+
     /// Tests the values of the codes that are marked in `passes`, and unmarks those that fail. This is a method so that
     /// the loop is compiled for each type of dictionary.
     fn retain_matching(&self, test: ValueTest<'_>, passes: &mut [bool]) {
         for (code, passes) in (0..).zip(passes).filter(|(_, is_marked)| **is_marked) {
-            *passes = test.matches(&self.value(code));
+            *passes = self.may_omit_values(code) || test.matches(&self.value(code));
         }
     }
 }
@@ -77,6 +82,9 @@ pub trait SpanColumns {
     /// For an attribute of events or links, `rows` are [`MemberRows::rows`]. The value of a trace-level attribute is
     /// valid only if the trace is complete in the batch.
     fn column(&self, attribute: &Attribute, rows: &[u32]) -> Result<Option<DictionaryColumn>, Self::Error>;
+
+    /// Returns `true` only if no span in the batch has the attribute. The cost does not depend on the number of rows.
+    fn is_absent(&self, attribute: &Attribute) -> Result<bool, Self::Error>;
 
     /// Returns the events or the links of `rows`.
     fn members(&self, scope: Scope, rows: &[u32]) -> Result<MemberRows, Self::Error>;

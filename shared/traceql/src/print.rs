@@ -159,6 +159,7 @@ impl Display for Attribute {
         let (scope, name) = match self {
             Self::Intrinsic(field) => return f.write_str(field.name()),
             Self::Named(scope, name) => (scope, name),
+            Self::Tag(tag) => return write!(f, "tag({}{})", tag.scope.prefix(), tag.key),
             Self::OfParent(attribute) => {
                 let has_scope_prefix =
                     |name: &str| ["span.", "resource."].iter().any(|prefix| name.starts_with(prefix));

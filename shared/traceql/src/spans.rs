@@ -198,7 +198,7 @@ impl<'t> TraceTree<'t> {
                 let parent = self.parent(span);
                 return parent.map_or_else(AttributeValues::default, |parent| spans.values(parent, inner, 0));
             }
-            Attribute::Named(..) => return AttributeValues::default(),
+            Attribute::Named(..) | Attribute::Tag(_) => return AttributeValues::default(),
         };
         let root_value = |attribute: &Attribute| match *self.root.get_or_init(|| find_root(self.headers())) {
             Some(root) => spans.values(root, attribute, 0),

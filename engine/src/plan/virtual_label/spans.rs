@@ -64,17 +64,12 @@ pub(super) fn rewrite_legacy_search(
     mut query: SearchQuery,
 ) -> Option<SourceFragment> {
     let is_on_label = |condition: &SpanCondition| {
-        matches!(&condition.field, SpanField::Any(name) | SpanField::Resource(name) | SpanField::Anywhere(name)
+        matches!(&condition.field, SpanField::Resource(name) | SpanField::Anywhere(name)
             if name == source.label.name)
     };
     let is_match = |condition: &SpanCondition| match (condition.op, &condition.value) {
-        (ComparisonOp::Exists, _) => true,
         (ComparisonOp::Equal, ConditionValue::Text(text)) => *text == source.value,
-        (ComparisonOp::NotEqual, ConditionValue::Text(text)) => *text != source.value,
         (ComparisonOp::Regex, ConditionValue::Text(text)) => matches_regex(&source.value, text) == Some(true),
-        (ComparisonOp::NotRegex, ConditionValue::Text(text)) => {
-            matches_regex(&source.value, text) == Some(false)
-        }
         _ => false,
     };
 

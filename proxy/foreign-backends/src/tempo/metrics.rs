@@ -10,10 +10,9 @@ use tricord_model::time_units::NANOS_PER_MS;
 use tricord_series::{StepGrid, step_count};
 use tricord_traceql::ast::{Attribute, Body, Intrinsic, Metric, MetricFunction, Series};
 use tricord_traceql::metric::{Bucket, PartialSeries};
-use tricord_traceql::value::{Value, parse_duration_literal};
+use tricord_traceql::value::{Kind, Status, Value, parse_duration_literal};
 
 use super::EndCutoff;
-use super::conditions::{is_duration, to_keyword};
 use super::json::{JobMetrics, JsonAttribute, mark_partial, parse_number};
 use crate::backend_limits::RangeSplitter;
 use crate::error::Error;
@@ -244,5 +243,23 @@ fn group_value(attribute: &Attribute, series: &JsonSeries) -> Value<'static> {
             typed.unwrap_or(Value::Text(text.into()))
         }
         _ => Value::text("nil"),
+    }
+}
+
+/// Returns whether the values of `attribute` are durations.
+fn is_duration(attribute: &Attribute) -> bool {
+    use Intrinsic::{Duration, EventTimeSinceStart, TraceDuration};
+    matches!(attribute, Attribute::Intrinsic(Duration | TraceDuration | EventTimeSinceStart))
+}
+
+/// Converts the name of a status or a span kind to its value. Returns `None` for other attributes and for
+/// unknown names.
+fn to_keyword(attribute: &Attribute, name: &str) -> Option<Value<'static>> {
+    match attribute {
+        Attribute::Intrinsic(Intrinsic::Status) => {
+            Status::named(&name.to_ascii_lowercase()).map(Value::Status)
+        }
+        Attribute::Intrinsic(Intrinsic::Kind) => Kind::named(&name.to_ascii_lowercase()).map(Value::Kind),
+        _ => None,
     }
 }

@@ -3,15 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::Deserialize;
-use tricord_fragment::trace::{
-    ComparisonOp, ConditionValue, MatchedSpan, SearchQuery, SpanCondition, SpanField, SpanSet, TraceSummary,
-    TraceqlSearch,
-};
+use tricord_fragment::trace::{Dialect, MatchedSpan, SearchQuery, SpanSet, TraceSummary, TraceqlSearch};
 use tricord_fragment::{Partial, PartialBody};
-use tricord_traceql::ast::Stage;
+use tricord_traceql::ast::Expr;
 use tricord_traceql::value::Value;
 
-use super::conditions::{to_attribute, to_filter};
 use super::json::{JobMetrics, JsonAttribute, mark_partial, parse_id, parse_number};
 use super::{EndCutoff, SearchRequests, to_end_ns};
 use crate::error::Error;
@@ -86,8 +82,10 @@ pub(super) async fn search_conditions(
     query: &SearchQuery,
     cutoff: EndCutoff,
 ) -> Result<Partial, Error> {
+    let conditions = query.to_traceql(Dialect::Tempo).map_err(Error::invalid_fragment)?;
     let search = TraceqlSearch {
-        query: to_traceql(query),
+        // Tempo returns the names of spans only if the query refers to them.
+        query: format!("{{ {} }} | select(name)", Expr::all(conditions)),
         start_ns: query.start_ns,
         end_ns: query.end_ns,
         limit: query.limit,
@@ -100,19 +98,6 @@ pub(super) async fn search_conditions(
         (trace.matched, trace.matched_total) = (set.spans, set.total);
     }
     Ok(Partial::new(PartialBody::Traces(traces)))
-}
-
-fn to_traceql(query: &SearchQuery) -> String {
-    let mut conditions = query.conditions.clone();
-    let bounds =
-        [(ComparisonOp::GreaterOrEqual, query.min_trace_ns), (ComparisonOp::LessOrEqual, query.max_trace_ns)];
-    for (op, nanos) in bounds.into_iter().filter(|(_, nanos)| *nanos > 0) {
-        let value = ConditionValue::Int(i64::try_from(nanos).unwrap_or(i64::MAX));
-        conditions.push(SpanCondition::new(SpanField::TraceDuration, op, value));
-    }
-    // Tempo returns the names of spans only if the query refers to them.
-    let selected = [SpanField::Name].iter().chain(&query.select).map(to_attribute).collect();
-    format!("{} | {}", to_filter(&conditions), Stage::Select(selected))
 }
 
 async fn fetch_traces(

@@ -104,7 +104,10 @@ async fn conditions_are_translated_to_traceql() {
         SpanCondition::new(field, ComparisonOp::Equal, ConditionValue::Text(text.to_owned()))
     };
     let tag = |name: &str, text: &str| equals(SpanField::Anywhere(name.to_owned()), text);
-    let slow = SpanCondition::new(SpanField::Duration, ComparisonOp::Greater, ConditionValue::Int(5_000_000));
+    let slow =
+        SpanCondition::new(SpanField::Duration, ComparisonOp::GreaterOrEqual, ConditionValue::Int(5_000_000));
+    let service = SpanField::Resource("service.name".to_owned());
+    let nameless = SpanCondition::new(service, ComparisonOp::NotExists, ConditionValue::Nil);
     for (condition, expected) in [
         (equals(SpanField::Resource("a b".to_owned()), "x\" || true"), r#"resource."a b" = "x\" || true""#),
         (
@@ -114,7 +117,11 @@ async fn conditions_are_translated_to_traceql() {
         (tag("code", "200"), r#"(.code = "200") || (.code = 200)"#),
         (tag("error", "false"), "status != error"),
         (tag("span.kind", "server"), "kind = server"),
-        (slow, "duration > 5ms"),
+        (tag("error", "true"), r#"(.error = "true") || ((.error = true) || (status = error))"#),
+        (tag("otel.status_code", "ERROR"), "status = error"),
+        (tag("event", "retry"), r#".event = "retry""#),
+        (slow, "duration >= 5ms"),
+        (nameless, r#"resource.service.name = """#),
     ] {
         let backend = FakeBackend::with_json(KIND, json!({ "traces": [] }));
         let query = SearchQuery {
@@ -125,7 +132,6 @@ async fn conditions_are_translated_to_traceql() {
             max_trace_ns: 0,
             limit: 1,
             spans_per_trace: 1,
-            select: vec![],
             ids_only: false,
         };
         backend.body(FragmentBody::TraceSearch(query)).await;

@@ -138,7 +138,6 @@ pub(super) fn build_search_query(
         max_trace_ns: 0,
         limit,
         spans_per_trace: 0,
-        select: vec![],
         ids_only: false,
     }
 }

@@ -108,7 +108,6 @@ pub(super) fn parse_search(context: &RequestContext) -> Result<TraceSearchReques
         max_trace_ns,
         limit,
         spans_per_trace,
-        select: vec![],
         ids_only: false,
     }))
 }

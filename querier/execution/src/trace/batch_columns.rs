@@ -18,6 +18,7 @@ use super::projection::ProjectedSpans;
 use super::records::{
     RecordSpans, decode_any_value, parent_id, span_id_value, time_since_start, trace_id_value,
 };
+use super::tag_values::TagConverter;
 
 type CellConverter = fn(CellValue<'_>) -> AttributeValues<'_>;
 
@@ -48,6 +49,24 @@ impl Dictionary for JoinedDictionary {
             Some(second_code) => self.0[1].value(second_code),
             None => self.0[0].value(code),
         })
+    }
+}
+
+/// The dictionary of a stored attribute, for a search by tags.
+struct TagDictionary(Arc<SpanColumn>, TagConverter<'static>);
+
+impl Dictionary for TagDictionary {
+    fn value_count(&self) -> usize {
+        self.0.value_count()
+    }
+
+    #[inline]
+    fn value(&self, code: u32) -> AttributeValues<'_> {
+        self.1.convert_cell(self.0.value(code))
+    }
+
+    fn may_omit_values(&self, code: u32) -> bool {
+        code != 0 && self.0.may_omit_values()
     }
 }
 
@@ -107,7 +126,7 @@ fn stored_column(attribute: &Attribute) -> Option<(ColumnId<'_>, CellConverter)>
         Attribute::Named(Scope::Resource, key) if key == SERVICE_NAME => {
             return Some((ColumnId::Service, text));
         }
-        Attribute::Named(Scope::Any, _) | Attribute::OfParent(_) => return None,
+        Attribute::Named(Scope::Any, _) | Attribute::OfParent(_) | Attribute::Tag(_) => return None,
         Attribute::Named(scope, key) => {
             return Some((ColumnId::Attribute(stored_scope(*scope), key), attribute_value));
         }
@@ -220,6 +239,12 @@ impl SpanColumns for ScanBatch<'_> {
         let field = match attribute {
             Attribute::Intrinsic(field) => *field,
             Attribute::Named(_, key) => return unscoped_column(block, key, rows).map(Some),
+            Attribute::Tag(tag) => {
+                let column = block.column(ColumnId::Attribute(stored_scope(tag.scope), &tag.key))?;
+                let codes = column.codes(rows);
+                let dictionary = Box::new(TagDictionary(column, TagConverter::new(tag).into_owned()));
+                return Ok(Some(DictionaryColumn { codes, dictionary }));
+            }
             Attribute::OfParent(_) => return Ok(None),
         };
         Ok(Some(match field {
@@ -247,6 +272,16 @@ impl SpanColumns for ScanBatch<'_> {
             Intrinsic::RootService => root_column(self, block.column(ColumnId::Service)?, rows)?,
             _ => return Ok(None),
         }))
+    }
+
+    fn is_absent(&self, attribute: &Attribute) -> Result<bool, storage::Error> {
+        let Some(block) = self.block() else { return Ok(false) };
+        let id = match (attribute, stored_column(attribute)) {
+            (Attribute::Tag(tag), _) => ColumnId::Attribute(stored_scope(tag.scope), &tag.key),
+            (_, Some((id @ ColumnId::Attribute(..), _))) => id,
+            _ => return Ok(false),
+        };
+        Ok(block.column(id)?.value_count() == 1)
     }
 
     fn members(&self, scope: Scope, rows: &[u32]) -> Result<MemberRows, storage::Error> {

@@ -172,7 +172,7 @@ impl ListScan<'_> {
                     }
                 }
                 // Not a resource or scope attribute.
-                Attribute::OfParent(_) => {}
+                Attribute::OfParent(_) | Attribute::Tag(_) => {}
             }
         })?;
 

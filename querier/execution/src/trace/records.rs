@@ -11,7 +11,9 @@ use tricord_traceql::spans::{AttributeValues, SERVICE_NAME, SpanHeader, SpanSour
 use tricord_traceql::value::{Kind, Status, Value, format_duration};
 
 use super::super::to_int;
-use super::view::{self, ScalarValue, ScalarValues, span};
+use super::batch_columns::stored_scope;
+use super::tag_values::TagConverter;
+use super::view::{self, RawAttribute, ScalarValue, ScalarValues, span};
 
 /// The span records of one trace, or a single span.
 pub(super) struct RecordSpans<'a>(pub(super) &'a [SpanRecord]);
@@ -61,7 +63,7 @@ pub(super) fn decode_any_value(any_value: &[u8]) -> AttributeValues<'_> {
         ScalarValue::Int(number) => Some(Value::Int(number)),
         ScalarValue::Float(number) => Some(Value::Float(number)),
         ScalarValue::Bool(flag) => Some(Value::Bool(flag)),
-        ScalarValue::Id(_) | ScalarValue::Other(_) => None,
+        ScalarValue::Other(_) => None,
     };
     let items: SmallVec<[Value<'_>; 1]> = scalars.into_iter().filter_map(value).collect();
     // OTLP arrays must be homogeneous. A mixed array matches nothing.
@@ -83,6 +85,26 @@ impl RecordSpans<'_> {
     fn event_or_link(&self, span: usize, scope: Scope, member: usize) -> &[u8] {
         let list_field = if scope == Scope::Event { span::EVENTS } else { span::LINKS };
         view::messages(&self.0[span].span, list_field).nth(member).unwrap_or_default()
+    }
+
+    /// Iterates over the attributes that a span has in a scope, or that one of its events or links has.
+    fn attributes(&self, span: usize, scope: Scope, member: usize) -> impl Iterator<Item = RawAttribute<'_>> {
+        let record = &self.0[span];
+        let message = match scope {
+            Scope::Any | Scope::Span => &record.span[..],
+            Scope::Resource => &record.resource[..],
+            Scope::Instrumentation => &record.scope[..],
+            Scope::Event | Scope::Link => self.event_or_link(span, scope, member),
+        };
+        view::attributes(message, stored_scope(scope).field_number())
+    }
+
+    /// Returns the first encoded `KeyValue` that a span has for a key.
+    pub(super) fn first_key_value(&self, span: usize, scope: Scope, key: &str) -> Option<Vec<u8>> {
+        let count =
+            if matches!(scope, Scope::Event | Scope::Link) { self.member_count(span, scope) } else { 1 };
+        let mut attributes = (0..count).flat_map(|member| self.attributes(span, scope, member));
+        attributes.find(|attribute| attribute.key == key).map(|found| found.key_value.to_vec())
     }
 
     fn intrinsic(&self, index: usize, field: Intrinsic, member: usize) -> Value<'_> {
@@ -162,6 +184,10 @@ impl SpanSource for RecordSpans<'_> {
         let (scope, key) = match requested {
             Attribute::Intrinsic(field) => return self.intrinsic(index, *field, member).into(),
             Attribute::Named(scope, key) => (*scope, key.as_str()),
+            Attribute::Tag(tag) => {
+                let found = self.attributes(index, tag.scope, member).filter(|found| found.key == tag.key);
+                return TagConverter::new(tag).convert_encoded(found.map(|found| found.value));
+            }
             // Parent attributes are resolved through the trace tree.
             Attribute::OfParent(_) => return AttributeValues::default(),
         };
@@ -183,15 +209,9 @@ impl SpanSource for RecordSpans<'_> {
     }
 
     fn attribute_names(&self, index: usize, scope: Scope) -> Vec<&str> {
-        let record = &self.0[index];
-        let keys = |message, field_number| {
-            view::attributes(message, field_number).map(|attribute| attribute.key).collect()
-        };
         match scope {
-            Scope::Any | Scope::Span => keys(&record.span, span::ATTRIBUTES),
-            Scope::Resource => keys(&record.resource, view::RESOURCE_ATTRIBUTES),
-            Scope::Instrumentation => keys(&record.scope, view::SCOPE_ATTRIBUTES),
             Scope::Event | Scope::Link => Vec::new(),
+            _ => self.attributes(index, scope, 0).map(|attribute| attribute.key).collect(),
         }
     }
 

@@ -80,7 +80,7 @@ pub(crate) struct TraceSearch {
 
 /// A trace that has a span which may match in the current block.
 struct Candidate {
-    /// Its part of the rows that the matcher selected.
+    /// Its part of the rows that pass the prefilter.
     trace: TraceRun,
     outline: TraceOutline,
     /// Whether it can match without spans from other batches.
@@ -171,7 +171,7 @@ impl TraceSearch {
         long_traces: &LongTraces,
         is_complete: IsTraceCompleteFn<'_>,
     ) -> Result<(), storage::Error> {
-        let rows = self.matcher.select_rows(batch)?;
+        let rows = batch.matching_rows(self.matcher.prefilter(), self.matcher.range())?;
 
         for Candidate { trace, outline, may_match } in self.find_candidates(batch, &rows)? {
             let (id, TraceOutline { start_ns, has_root, .. }) = (trace.id, outline);

@@ -1,6 +1,7 @@
 //! Tests for trace search on in-memory spans, including the queries of Jaeger's storage suite.
 
 mod columns;
+mod conditions;
 mod fragments;
 mod indexed_lists;
 mod large_traces;
@@ -24,7 +25,6 @@ use tricord_fragment::trace::{
 use tricord_model::{SpanRecord, TraceId};
 
 use super::batch::ScanBatch;
-use super::filter::ConditionFilter;
 use super::search::{ConditionMatcher, ScanResult, TraceMatcher, TraceSearch};
 use super::span_reader::{BatchVisitor, SpanReader};
 use super::{lists, search};
@@ -134,7 +134,6 @@ fn query(conditions: Vec<SpanCondition>) -> SearchQuery {
         max_trace_ns: 0,
         limit: 20,
         spans_per_trace: 3,
-        select: vec![],
         ids_only: false,
     }
 }
@@ -181,139 +180,6 @@ fn rich_span() -> SpanRecord {
     with_service("shop", &rich)
 }
 
-#[track_caller]
-fn check(field: SpanField, op: ComparisonOp, value: ConditionValue, expected: bool) {
-    let description = format!("{field:?} {op:?} {value:?}");
-    let filter = ConditionFilter::new(&[condition(field, op, value)], &[]).unwrap();
-    assert_eq!(filter.span_matches(&rich_span()), expected, "{description}");
-}
-
-#[test]
-fn conditions_match_fields_in_their_scope() {
-    use ComparisonOp as C;
-    let t = |value: &str| ConditionValue::Text(value.to_owned());
-    let named = |make: fn(String) -> SpanField, key: &str| make(key.to_owned());
-    check(SpanField::Name, C::Equal, t("op-1"), true);
-    check(SpanField::Name, C::Regex, t("op-[0-9]"), true);
-    check(SpanField::Name, C::Regex, t("p-1"), false);
-    check(SpanField::Name, C::NotRegex, t("p-1"), true);
-    check(SpanField::Duration, C::GreaterOrEqual, ConditionValue::Int(100), true);
-    check(SpanField::Duration, C::Greater, ConditionValue::Int(100), false);
-    check(SpanField::Duration, C::Less, ConditionValue::Float(100.5), true);
-    check(SpanField::Status, C::Equal, t("error"), true);
-    check(SpanField::Status, C::NotEqual, t("ok"), true);
-    check(SpanField::Kind, C::Equal, t("server"), true);
-    check(SpanField::StatusMessage, C::Equal, t("it broke"), true);
-    check(SpanField::EventName, C::Equal, t("exception"), true);
-    check(SpanField::ParentId, C::Equal, t("0707070707070707"), true);
-    check(SpanField::ParentId, C::NotExists, ConditionValue::Nil, false);
-    check(named(SpanField::Resource, "service.name"), C::Equal, t("shop"), true);
-    check(named(SpanField::Span, "service.name"), C::Equal, t("shop"), false);
-    // The span attribute shadows the resource attribute.
-    check(named(SpanField::Any, "zone"), C::Equal, t("us"), true);
-    check(named(SpanField::Any, "zone"), C::Equal, t("eu"), false);
-    check(named(SpanField::Resource, "zone"), C::Equal, t("eu"), true);
-    check(named(SpanField::Any, "service.name"), C::Equal, t("shop"), true);
-    check(named(SpanField::Span, "http.status_code"), C::GreaterOrEqual, ConditionValue::Int(500), true);
-    check(named(SpanField::Span, "http.status_code"), C::Equal, ConditionValue::Float(503.0), true);
-    check(named(SpanField::Span, "http.status_code"), C::Equal, t("503"), false);
-    check(named(SpanField::Span, "ratio"), C::Less, ConditionValue::Int(1), true);
-    check(named(SpanField::Span, "retried"), C::Equal, ConditionValue::Bool(true), true);
-    check(named(SpanField::Span, "tags"), C::Equal, t("b"), true);
-    check(named(SpanField::Span, "tags"), C::Equal, t("c"), false);
-    check(named(SpanField::Span, "none"), C::NotEqual, t("x"), false);
-    check(named(SpanField::Span, "none"), C::NotExists, ConditionValue::Nil, true);
-    check(named(SpanField::Span, "zone"), C::Exists, ConditionValue::Nil, true);
-    check(named(SpanField::Event, "level"), C::Equal, t("warn"), true);
-    for (key, value) in [
-        ("http.status_code", "503"),
-        ("retried", "true"),
-        ("ratio", "0.5"),
-        ("level", "warn"),
-        ("zone", "eu"),
-        ("error", "true"),
-        ("span.kind", "server"),
-        ("otel.status_code", "ERROR"),
-    ] {
-        check(named(SpanField::Anywhere, key), C::Equal, t(value), true);
-    }
-}
-
-#[test]
-fn tag_strings_match_values_of_any_type() {
-    let tag = |key: &str, value: &str, expected: bool| {
-        let value = ConditionValue::Text(value.to_owned());
-        check(SpanField::Anywhere(key.to_owned()), ComparisonOp::Equal, value, expected);
-    };
-    tag("ratio", "0.50", true);
-    tag("ratio", "5e-1", true);
-    tag("http.status_code", "503.0", false);
-    tag("retried", "True", true);
-    tag("tags", r#"["a", "b"]"#, true);
-    tag("tags", r#"["b", "a"]"#, false);
-    tag("tags", "b", true);
-    tag("error", "false", false);
-    tag("span.status", "error", true);
-    tag("resource.zone", "eu", true);
-    tag("resource.zone", "us", false);
-}
-
-#[test]
-fn substring_conditions_ignore_case() {
-    let matches = |key: &str, substring: &str| {
-        let exact = condition(
-            SpanField::Anywhere(key.into()),
-            ComparisonOp::Equal,
-            ConditionValue::Text(substring.into()),
-        );
-        ConditionFilter::new(&[SpanCondition { is_substring: true, ..exact }], &[])
-            .unwrap()
-            .span_matches(&rich_span())
-    };
-    assert!(matches("zone", "U") && matches("level", "AR") && matches("level", ""));
-    assert!(!matches("level", ".") && !matches("level", "<w") && !matches("none", ""));
-    assert!(matches("http.status_code", "503") && !matches("http.status_code", "50"));
-}
-
-#[test]
-fn matches_link_and_event_fields() {
-    let mut linked_span = span(1, 1, 0, 1000);
-    let link = |trace_id: Vec<u8>, id: u8| Link { trace_id, span_id: vec![id; 8], ..Link::default() };
-    linked_span.links = vec![link(vec![2; 16], 3), link([[0; 8], [4; 8]].concat(), 5)];
-    let event = |time_unix_nano| Event { time_unix_nano, ..Event::default() };
-    linked_span.events = vec![event(900), event(1_001_000)];
-    let record = with_service("shop", &linked_span);
-    let matches = |field: SpanField, op: ComparisonOp, value: ConditionValue| {
-        ConditionFilter::new(&[condition(field, op, value)], &[]).unwrap().span_matches(&record)
-    };
-    let text = |text: &str| ConditionValue::Text(text.to_owned());
-    assert!(matches(SpanField::LinkTraceId, ComparisonOp::Equal, text(&"02".repeat(16))));
-    assert!(
-        matches(SpanField::LinkTraceId, ComparisonOp::Equal, text(&"04".repeat(8))),
-        "without leading zeros"
-    );
-    assert!(!matches(SpanField::LinkTraceId, ComparisonOp::Equal, text(&"03".repeat(8))));
-    assert!(matches(SpanField::LinkSpanId, ComparisonOp::Regex, text("0505.*")));
-    assert!(matches(SpanField::EventTimeSinceStart, ComparisonOp::Equal, ConditionValue::Int(1_000_000)));
-    assert!(
-        matches(SpanField::EventTimeSinceStart, ComparisonOp::Less, ConditionValue::Int(0)),
-        "an event before its span"
-    );
-    let late = condition(SpanField::EventTimeSinceStart, ComparisonOp::Greater, ConditionValue::Int(5));
-    let selected =
-        ConditionFilter::new(&[late], &[SpanField::LinkSpanId]).unwrap().selected_attributes(&record);
-    let selected: Vec<KeyValue> =
-        selected.iter().map(|bytes| KeyValue::decode(bytes.as_slice()).unwrap()).collect();
-    let expected = [("event:timeSinceStart", "1ms"), ("link:spanID", "0303030303030303")];
-    assert_eq!(selected, expected.map(|(key, value)| attribute(key, Value::StringValue(value.to_owned()))));
-}
-
-#[test]
-fn rejects_malformed_regex() {
-    let malformed = condition(SpanField::Name, ComparisonOp::Regex, ConditionValue::Text("(".into()));
-    assert!(ConditionFilter::new(&[malformed], &[]).is_err());
-}
-
 #[test]
 fn orders_traces_newest_first_then_by_id() {
     const HOUR: u64 = 3_600_000_000_000;
@@ -340,8 +206,8 @@ fn orders_traces_newest_first_then_by_id() {
     assert_eq!(ids, [4, 5, 2, 3, 1]);
     request.conditions.push(condition(
         SpanField::RootServiceName,
-        ComparisonOp::NotEqual,
-        ConditionValue::Text("a".into()),
+        ComparisonOp::Equal,
+        ConditionValue::Text("b".into()),
     ));
     assert_eq!(find(&source, &request), []);
 }
@@ -380,20 +246,6 @@ fn lists_tags_and_values() {
     assert_eq!(list(&source, "status", "{}"), ["keyword\0error", "keyword\0unset"]);
     assert_eq!(list(&source, "rootServiceName", "{}"), ["string\0pay"]);
     assert_eq!(list(&source, "name", "{ status = error }"), ["string\0op-1"]);
-}
-
-#[test]
-fn returns_filtered_and_selected_fields() {
-    let mut request =
-        query(vec![condition(SpanField::Status, ComparisonOp::Equal, ConditionValue::Text("error".into()))]);
-    request.select = vec![SpanField::Any("zone".into()), SpanField::Any("none".into())];
-    let found = find(&InMemorySpans(vec![rich_span()]), &request);
-    let selected: Vec<KeyValue> = found[0].matched[0]
-        .attributes
-        .iter()
-        .map(|bytes| KeyValue::decode(bytes.as_slice()).unwrap())
-        .collect();
-    assert_eq!(selected, [attribute("status", text("error")), attribute("zone", text("us"))]);
 }
 
 fn load_fixture(path: &Path) -> Vec<SpanRecord> {

@@ -131,7 +131,7 @@ impl TraceqlMatcher {
                     span.attributes.push(encode_key_value(field.name(), &values))
                 }
                 (Attribute::Named(_, name), _) => span.attributes.push(encode_key_value(name, &values)),
-                (Attribute::OfParent(_), _) => {
+                (Attribute::OfParent(_) | Attribute::Tag(_), _) => {
                     span.attributes.push(encode_key_value(&attribute.label(), &values))
                 }
             }

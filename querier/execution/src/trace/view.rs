@@ -35,12 +35,7 @@ pub(super) mod span {
         number(bytes(span, STATUS), 3)
     }
 
-    /// Returns Jaeger's name for the span kind, or an empty string if it is unspecified.
-    pub(in super::super) fn kind(span: &[u8]) -> &'static str {
-        kind_name(kind_number(span))
-    }
-
-    /// Like [`kind`], but takes the OTLP enum value.
+    /// Returns Jaeger's name for an OTLP span kind, or an empty string if it is unspecified.
     pub(in super::super) fn kind_name(number: u64) -> &'static str {
         match number {
             1 => "internal",
@@ -49,14 +44,6 @@ pub(super) mod span {
             4 => "producer",
             5 => "consumer",
             _ => "",
-        }
-    }
-
-    pub(in super::super) fn status(span: &[u8]) -> &'static str {
-        match status_number(span) {
-            1 => "ok",
-            2 => "error",
-            _ => "unset",
         }
     }
 
@@ -112,7 +99,6 @@ pub(super) fn service(resource: &[u8]) -> &str {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) enum ScalarValue<'a> {
     Text(&'a str),
-    Id(&'a [u8]),
     Int(i64),
     Float(f64),
     Bool(bool),
@@ -125,7 +111,6 @@ impl std::fmt::Display for ScalarValue<'_> {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {
             Self::Text(text) => f.write_str(text),
-            Self::Id(id) => id.iter().try_for_each(|byte| write!(f, "{byte:02x}")),
             Self::Int(number) => number.fmt(f),
             Self::Float(number) => number.fmt(f),
             Self::Bool(flag) => flag.fmt(f),

@@ -40,7 +40,8 @@ impl SpanSource for SingleValueSpan<'_, '_> {
 
 impl SpanFilter {
     /// Returns those of `rows` that match. If the filter is not span-local, the result may have other rows too, and is
-    /// valid only for the traces that are complete in the batch.
+    /// valid only for the traces that are complete in the batch. It may also have other rows if the filter has an
+    /// [`Attribute::Tag`], because a column has only the first value of a repeated key.
     ///
     /// # Errors
     /// Fails if a column cannot be read.
@@ -120,13 +121,48 @@ fn select_any<C: SpanColumns>(
     columns: &C,
     mut rows: Vec<u32>,
 ) -> Result<Vec<u32>, C::Error> {
-    let mut selected = Vec::new();
+    let mut possible = Vec::new();
     for operand in operands {
+        if !is_ruled_out(operand, columns)? {
+            possible.push(operand);
+        }
+    }
+    if let [only] = possible.as_slice() {
+        return select_rows(only, columns, rows);
+    }
+
+    let mut selected = Vec::new();
+    for operand in possible {
         let matching = select_rows(operand, columns, rows.clone())?;
         subtract(&mut rows, &matching);
         selected = union(selected, &matching);
     }
     Ok(selected)
+}
+
+/// Returns `true` only if a condition compares attributes that no span in the batch has.
+fn is_ruled_out<C: SpanColumns>(node: &FilterNode, columns: &C) -> Result<bool, C::Error> {
+    let compared = match node {
+        FilterNode::Binary(op, left, _) if op.is_comparison() => left,
+        FilterNode::Regex(operand, ..) => operand,
+        FilterNode::SameMember(_, operands) => {
+            return operands.first().map_or(Ok(false), |first| is_ruled_out(first, columns));
+        }
+        FilterNode::Or(operands) => {
+            for operand in operands {
+                if !is_ruled_out(operand, columns)? {
+                    return Ok(false);
+                }
+            }
+            return Ok(true);
+        }
+        _ => return Ok(false),
+    };
+
+    match &**compared {
+        FilterNode::Attribute(attribute) => columns.is_absent(attribute),
+        _ => Ok(false),
+    }
 }
 
 /// Returns the rows that have an event or link which matches all `operands` of `node`.

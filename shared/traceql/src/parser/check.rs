@@ -67,7 +67,9 @@ fn type_of(expr: &Expr) -> Result<StaticType, String> {
             Value::Status(_) => StaticType::Status,
             Value::Kind(_) => StaticType::Kind,
         },
-        Expr::Attribute(Attribute::Named(..) | Attribute::OfParent(_)) => StaticType::Unknown,
+        Expr::Attribute(Attribute::Named(..) | Attribute::OfParent(_) | Attribute::Tag(_)) => {
+            StaticType::Unknown
+        }
         Expr::Attribute(Attribute::Intrinsic(field)) => type_of_field(*field),
         Expr::Not(operand) => match type_of(operand)? {
             StaticType::Bool | StaticType::Unknown => StaticType::Bool,

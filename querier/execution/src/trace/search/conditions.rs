@@ -1,33 +1,36 @@
-//! Searches by a list of conditions, as in Jaeger's API and Tempo's legacy API.
+//! Runs a search by conditions, as in Jaeger's API and Tempo's `tags`, as TraceQL filters.
+//!
+//! Unlike in a TraceQL search, the matching span itself must start in the time range, and it is returned with its
+//! attributes as they are stored.
 
 use std::collections::BTreeSet;
+use std::slice::from_ref;
 
-use tricord_fragment::trace::{
-    ComparisonOp, ConditionValue, MatchedSpan, SearchQuery, SpanCondition, SpanField, TraceSummary,
-};
-use tricord_model::{SpanRecord, TraceId};
+use tricord_fragment::trace::{Dialect, MatchedSpan, SearchQuery, SpanField, TraceSummary, tag_locations};
+use tricord_model::{SpanRecord, TraceId, with_regex_budget};
 use tricord_storage::{self as storage, traces::BlockPredicate};
-use tricord_traceql::SpanFilter as Prefilter;
-use tricord_traceql::ast::{Attribute, Expr, Intrinsic, Op, Scope};
-use tricord_traceql::spans::SpanSource;
-use tricord_traceql::value::Value;
-use tricord_wire::Error;
+use tricord_traceql::ast::{Attribute, Expr, Intrinsic, Spans, Stage};
+use tricord_traceql::referenced_attributes::stage_attributes;
+use tricord_traceql::spans::{SpanSource, TraceTree};
+use tricord_traceql::{SpanFilter, is_span_local};
 
 use super::super::batch::ScanBatch;
-use super::super::filter::{ConditionFilter, is_plain_tag, is_trace_level};
 use super::super::projection::Projection;
+use super::super::records::{RecordSpans, encode_key_value};
 use super::super::span_reader::block_predicate;
 use super::super::view::span;
 use super::{MAX_SPANS_PER_TRACE, SpanMatches, TraceMatcher, end_or_unbounded, summarize_trace};
+use crate::{Error, invalid};
 
 /// Matches traces that have a span satisfying all conditions.
 pub(in super::super) struct ConditionMatcher {
     query: SearchQuery,
-    filter: ConditionFilter,
-    prefilter: Option<Prefilter>,
-    /// Whether every span that passes the prefilter satisfies the conditions.
-    is_prefilter_exact: bool,
-    /// Has no attributes of the conditions, because spans are matched before they are projected.
+    span_filter: SpanFilter,
+    /// The conditions on the root span and on the duration of the trace.
+    trace_filter: Option<SpanFilter>,
+    /// The keys of the tags in `span_filter`. Columns may select too many rows for a tag, so those rows are decoded.
+    tag_keys: BTreeSet<String>,
+    /// Has no attributes of `span_filter`, because spans are matched before they are projected.
     projection: Projection,
 }
 
@@ -35,18 +38,59 @@ impl ConditionMatcher {
     /// Compiles a search.
     ///
     /// # Errors
-    /// Same as [`ConditionFilter::new`].
+    /// Returns `Invalid` if a condition is invalid, or if the search exceeds the regex budget.
     pub(in super::super) fn new(query: &SearchQuery) -> Result<Self, Error> {
-        let exprs = query.conditions.iter().filter_map(prefilter_expr);
-        let combined = exprs.reduce(|left, right| Expr::Binary(Op::And, Box::new(left), Box::new(right)));
+        with_regex_budget(|| Self::compile(query)).map_err(|error| invalid(error.to_string()))?
+    }
 
-        Ok(Self {
-            query: query.clone(),
-            filter: ConditionFilter::new(&query.conditions, &query.select)?,
-            prefilter: combined.as_ref().map(Prefilter::new),
-            is_prefilter_exact: query.conditions.iter().all(has_exact_prefilter),
-            projection: Projection::new(BTreeSet::new()),
-        })
+    fn compile(query: &SearchQuery) -> Result<Self, Error> {
+        let conditions = query.to_traceql(Dialect::Tricord).map_err(|error| invalid(error.to_string()))?;
+        let (span_conditions, trace_conditions): (Vec<Expr>, Vec<Expr>) =
+            conditions.into_iter().partition(is_span_local);
+
+        let span_condition = Expr::all(span_conditions);
+        let span_filter = SpanFilter::new(&span_condition);
+        let trace_filter =
+            (!trace_conditions.is_empty()).then(|| SpanFilter::new(&Expr::all(trace_conditions)));
+
+        let mut tag_keys = BTreeSet::new();
+        for attribute in stage_attributes(&[Stage::Spans(Spans::Filter(span_condition))]) {
+            if let Attribute::Tag(tag) = attribute {
+                tag_keys.insert(tag.key);
+            }
+        }
+
+        let projection = Projection::new(BTreeSet::new());
+        Ok(Self { query: query.clone(), span_filter, trace_filter, tag_keys, projection })
+    }
+
+    /// Returns a span with the status and the tags that the conditions refer to.
+    fn build_matched_span(&self, record: &SpanRecord) -> MatchedSpan {
+        let source = RecordSpans(from_ref(record));
+        let mut attributes: Vec<Vec<u8>> = Vec::new();
+        for condition in &self.query.conditions {
+            let key_value = match &condition.field {
+                SpanField::Status => {
+                    let status = source.values(0, &Attribute::Intrinsic(Intrinsic::Status), 0);
+                    Some(encode_key_value("status", &status))
+                }
+                SpanField::Anywhere(key) => {
+                    tag_locations(key).find_map(|(scope, key)| source.first_key_value(0, scope, key))
+                }
+                _ => None,
+            };
+            if let Some(key_value) = key_value.filter(|key_value| !attributes.contains(key_value)) {
+                attributes.push(key_value);
+            }
+        }
+
+        MatchedSpan {
+            span_id: record.span_id,
+            name: span::name(&record.span).to_owned(),
+            start_ns: record.start_ns,
+            duration_ns: record.end_ns.saturating_sub(record.start_ns),
+            attributes,
+        }
     }
 }
 
@@ -59,25 +103,17 @@ impl TraceMatcher for ConditionMatcher {
         self.query.limit
     }
 
-    fn prefilter(&self) -> Option<&Prefilter> {
-        self.prefilter.as_ref()
+    fn prefilter(&self) -> Option<&SpanFilter> {
+        Some(&self.span_filter)
     }
 
     fn block_predicate(&self) -> BlockPredicate {
-        let tags = self.query.conditions.iter().filter_map(required_string_tag);
+        let tags = self.query.conditions.iter().filter_map(|condition| condition.required_string_tag());
         tags.fold(block_predicate(self.prefilter()), |predicate, (key, value)| predicate.with_tag(key, value))
     }
 
     fn projection(&self) -> &Projection {
         &self.projection
-    }
-
-    fn select_rows(&self, batch: &ScanBatch<'_>) -> Result<Vec<u32>, storage::Error> {
-        let rows = batch.matching_rows(self.prefilter(), self.range())?;
-        match batch.block().filter(|_| !self.is_prefilter_exact) {
-            Some(block) => self.filter.narrow_rows(block, rows),
-            None => Ok(rows),
-        }
     }
 
     fn match_rows(
@@ -86,91 +122,42 @@ impl TraceMatcher for ConditionMatcher {
         rows: &[u32],
     ) -> Result<Option<SpanMatches>, storage::Error> {
         let mut matches = SpanMatches::default();
-        if self.is_prefilter_exact && self.query.spans_per_trace == 0 {
+        if self.tag_keys.is_empty() && self.query.spans_per_trace == 0 {
             matches.total = rows.len() as u32;
         } else {
-            let spans = batch.spans(rows, &|key| self.filter.reads_attribute(key))?;
+            let spans = batch.spans(rows, &|key| self.tag_keys.contains(key))?;
             spans.iter().for_each(|span| self.observe_span(span, &mut matches));
         }
         Ok((matches.total > 0).then_some(matches))
     }
 
     fn needs_evaluation(&self) -> bool {
-        let query = &self.query;
-        let has_trace_conditions = query.conditions.iter().any(|condition| is_trace_level(&condition.field));
-        !query.ids_only || has_trace_conditions || query.min_trace_ns > 0 || query.max_trace_ns > 0
+        !self.query.ids_only || self.trace_filter.is_some()
     }
 
     fn observe_span(&self, span: &SpanRecord, matches: &mut SpanMatches) {
         let (start_ns, end_ns) = self.range();
-        if (start_ns..=end_ns).contains(&span.start_ns) && self.filter.span_matches(span) {
+        let is_in_range = (start_ns..=end_ns).contains(&span.start_ns);
+        if is_in_range && self.span_filter.matches_locally(&RecordSpans(from_ref(span)), 0) {
             let max_spans = self.query.spans_per_trace.min(MAX_SPANS_PER_TRACE) as usize;
-            matches.add(span, max_spans, || matched_span(span, &self.filter));
+            matches.add(span, max_spans, || self.build_matched_span(span));
         }
     }
 
     fn evaluate(&self, id: &TraceId, spans: &dyn SpanSource, matches: SpanMatches) -> Option<TraceSummary> {
-        let Self { query, filter, .. } = self;
-        let SpanMatches { total: matched_total, earliest: matched } = matches;
         // The trace may have been deleted since the scan found it.
-        let trace = if matched_total > 0 { summarize_trace(id, spans)? } else { return None };
-        let trace = TraceSummary { matched, matched_total, ..trace };
-        let within_max = query.max_trace_ns == 0 || trace.duration_ns <= query.max_trace_ns;
-        (trace.duration_ns >= query.min_trace_ns && within_max && filter.trace_matches(&trace))
-            .then_some(trace)
-    }
-}
+        if matches.total == 0 {
+            return None;
+        }
 
-/// Converts a condition to TraceQL if it can be evaluated on columns.
-fn prefilter_expr(condition: &SpanCondition) -> Option<Expr> {
-    let attribute = match &condition.field {
-        SpanField::Resource(key) => Attribute::Named(Scope::Resource, key.clone()),
-        SpanField::Name => Attribute::Intrinsic(Intrinsic::Name),
-        SpanField::Duration => Attribute::Intrinsic(Intrinsic::Duration),
-        _ => return None,
-    };
-    let op = match condition.op {
-        ComparisonOp::Equal => Op::Equal,
-        ComparisonOp::GreaterOrEqual => Op::GreaterOrEqual,
-        ComparisonOp::LessOrEqual => Op::LessOrEqual,
-        _ => return None,
-    };
-    let value = match &condition.value {
-        ConditionValue::Text(text) if !condition.is_substring => Value::Text(text.clone().into()),
-        ConditionValue::Int(number) => Value::Int(*number),
-        _ => return None,
-    };
-    Some(Expr::Binary(op, Box::new(Expr::Attribute(attribute)), Box::new(Expr::Value(value))))
-}
-
-/// Returns whether every span that passes [`prefilter_expr`] satisfies the condition.
-fn has_exact_prefilter(condition: &SpanCondition) -> bool {
-    // Only TraceQL treats a missing service name as an empty string.
-    let may_match_missing_value = match &condition.value {
-        ConditionValue::Text(text) => text.is_empty() || condition.op != ComparisonOp::Equal,
-        _ => false,
-    };
-    !may_match_missing_value && prefilter_expr(condition).is_some()
-}
-
-/// Returns the key and value of a Jaeger tag condition that Bloom filters can decide.
-fn required_string_tag(condition: &SpanCondition) -> Option<(&str, &str)> {
-    let (SpanField::Anywhere(key), ConditionValue::Text(text)) = (&condition.field, &condition.value) else {
-        return None;
-    };
-
-    // Bloom filters do not contain numbers and booleans, which the text may also match.
-    let is_string = text.parse::<f64>().is_err() && text.to_ascii_lowercase().parse::<bool>().is_err();
-    let is_equality = condition.op == ComparisonOp::Equal && !condition.is_substring;
-    (is_equality && is_string && is_plain_tag(key)).then_some((key, text))
-}
-
-fn matched_span(record: &SpanRecord, filter: &ConditionFilter) -> MatchedSpan {
-    MatchedSpan {
-        span_id: record.span_id,
-        name: span::name(&record.span).to_owned(),
-        start_ns: record.start_ns,
-        duration_ns: record.end_ns.saturating_sub(record.start_ns),
-        attributes: filter.selected_attributes(record),
+        let tree = TraceTree::new(spans);
+        if self.trace_filter.as_ref().is_some_and(|filter| !filter.matches(spans, &tree, 0)) {
+            return None;
+        }
+        Some(TraceSummary {
+            matched: matches.earliest,
+            matched_total: matches.total,
+            ..summarize_trace(id, spans)?
+        })
     }
 }

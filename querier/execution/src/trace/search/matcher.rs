@@ -31,12 +31,7 @@ pub(in super::super) trait TraceMatcher: Send + Sync {
     /// Returns the attributes that [`TraceMatcher::evaluate`] reads.
     fn projection(&self) -> &Projection;
 
-    /// Returns the rows that may make their trace a candidate.
-    fn select_rows(&self, batch: &ScanBatch<'_>) -> Result<Vec<u32>, storage::Error> {
-        batch.matching_rows(self.prefilter(), self.range())
-    }
-
-    /// Matches the selected rows of one trace. Returns `None` if they do not make the trace a candidate.
+    /// Matches a trace's rows that pass the prefilter. Returns `None` if they do not make the trace a candidate.
     fn match_rows(
         &self,
         _batch: &mut ScanBatch<'_>,

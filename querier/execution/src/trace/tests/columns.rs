@@ -14,11 +14,12 @@ use super::*;
 
 const SECOND_NS: u64 = 1_000_000_000;
 
-const FILTERS: [&str; 41] = [
+const FILTERS: [&str; 42] = [
     "{}",
     "{ span.size > 2 }",
     "{ 2 >= span.size }",
     r#"{ span.size = "3" || span.size = 1.5 }"#,
+    r#"{ span.none != 1 || event.none !~ "a" || span.size = 1 }"#,
     "{ span.size = nil && kind != server }",
     "{ span.size + 1 = event.n }",
     "{ span.size > resource.replicas }",
