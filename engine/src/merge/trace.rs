@@ -2,14 +2,14 @@
 //! search results only requires sorting them.
 
 use std::borrow::Cow;
-use std::collections::{BTreeMap, BTreeSet, HashSet};
+use std::collections::BTreeSet;
 
 use tricord_fragment::operation_stats::OperationStats;
 use tricord_fragment::trace::{ServiceOperation, TraceSummary};
 use tricord_fragment::{Partial, PartialBody};
 use tricord_model::{SpanRecord, protobuf};
 use tricord_traceql::metric::PartialSeries;
-use tricord_traceql::spans::{SERVICE_NAME, SpanHeader, find_root};
+use tricord_traceql::spans::{SERVICE_NAME, SpanHeader};
 use tricord_traceql::value::{Kind, Status};
 
 use super::lists::unexpected_partial;
@@ -65,36 +65,14 @@ pub fn merge_traces(partials: Vec<Partial>, limit: usize) -> Result<Vec<TraceSum
 /// Returns the fields of a summary that do not depend on the query, as a data node with all `spans` of the trace
 /// computes them. Returns `None` if there are no spans.
 pub(crate) fn summarize_spans(spans: &[SpanRecord]) -> Option<TraceSummary> {
-    let start_ns = spans.iter().map(|span| span.start_ns).min()?;
-    let end_ns = spans.iter().map(|span| span.end_ns).max()?;
-
-    let mut services: BTreeMap<Cow<'_, str>, (u32, u32)> = BTreeMap::new();
-    for span in spans {
-        let (count, errors) = services.entry(service_name(span)).or_default();
-        *count += 1;
-        *errors += u32::from(Status::of_number(status_code(span)) == Status::Error);
-    }
-
     let headers: Vec<SpanHeader> = spans.iter().map(read_header).collect();
-    let root = find_root(&headers).map(|index| &spans[index]);
-    // The parent ID of a root span is all zeros.
-    let parents: HashSet<[u8; 8]> = spans.iter().map(|span| span.span_id).chain([[0; 8]]).collect();
-
-    Some(TraceSummary {
-        trace_id: spans.first()?.trace_id.0,
-        root_service: root.map(service_name).unwrap_or_default().into_owned(),
-        root_name: root.map_or("", |root| protobuf::text(&root.span, NAME_FIELD)).to_owned(),
-        start_ns,
-        duration_ns: end_ns.saturating_sub(start_ns),
-        spans: spans.len() as u32,
-        errors: services.values().map(|(_, errors)| *errors).sum(),
-        orphans: headers.iter().filter(|header| !parents.contains(&header.parent_id)).count() as u32,
-        services: services
-            .into_iter()
-            .map(|(name, (count, errors))| (name.into_owned(), count, errors))
-            .collect(),
-        ..TraceSummary::default()
-    })
+    TraceSummary::from_spans(
+        spans.first()?.trace_id.0,
+        &headers,
+        |index| service_name(&spans[index]),
+        |index| Cow::Borrowed(protobuf::text(&spans[index].span, NAME_FIELD)),
+        |index| Status::of_number(status_code(&spans[index])) == Status::Error,
+    )
 }
 
 fn service_name(span: &SpanRecord) -> Cow<'_, str> {

@@ -1,6 +1,7 @@
 //! Fragments and results for trace queries: lookups by ID, searches and metric queries.
 
 mod compile;
+mod summary;
 
 use serde::{Deserialize, Serialize};
 

@@ -10,7 +10,6 @@
 mod conditions;
 mod matcher;
 mod newest;
-mod summary;
 
 use std::cmp::Reverse;
 use std::ops::{ControlFlow, Range};
@@ -31,9 +30,8 @@ use super::batch::{ScanBatch, TraceOutline};
 use super::large_traces::assemble_trace;
 use super::span_reader::{IsTraceCompleteFn, LookupRange, SpanReader};
 pub(super) use conditions::ConditionMatcher;
-pub(super) use matcher::{SpanMatches, TraceMatcher};
+pub(super) use matcher::{SpanMatches, TraceMatcher, summarize_trace};
 use newest::{DeferredTrace, NewestTraces};
-pub(super) use summary::summarize_trace;
 
 /// How far each pass except the last reaches back from the end of the range.
 const PASS_DEPTHS_HOURS: [u64; 5] = [2, 8, 32, 128, 512];

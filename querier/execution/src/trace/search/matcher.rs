@@ -1,11 +1,15 @@
 //! The interface between a search and its query language.
 
+use std::borrow::Cow;
+
 use tricord_fragment::trace::{MatchedSpan, TraceSummary};
 use tricord_model::{SpanRecord, TraceId};
 use tricord_storage as storage;
 use tricord_storage::traces::{BlockPredicate, TraceRun};
 use tricord_traceql::SpanFilter;
-use tricord_traceql::spans::SpanSource;
+use tricord_traceql::ast::{Attribute, Intrinsic};
+use tricord_traceql::spans::{SpanHeader, SpanSource, service_name};
+use tricord_traceql::value::{Status, Value};
 
 use super::super::batch::ScanBatch;
 use super::super::projection::Projection;
@@ -84,5 +88,29 @@ impl SpanMatches {
             self.earliest.insert(index, build());
             self.earliest.truncate(max_spans);
         }
+    }
+}
+
+/// Builds the query-independent fields of a trace summary. Returns `None` if the trace has no spans because
+/// they were deleted since the scan.
+pub(in super::super) fn summarize_trace(id: &TraceId, spans: &dyn SpanSource) -> Option<TraceSummary> {
+    let headers: Vec<SpanHeader> = (0..spans.span_count()).map(|index| spans.header(index)).collect();
+    let service = service_name();
+    let name = Attribute::Intrinsic(Intrinsic::Name);
+    let status = Attribute::Intrinsic(Intrinsic::Status);
+
+    TraceSummary::from_spans(
+        id.0,
+        &headers,
+        |index| read_text(spans, index, &service),
+        |index| read_text(spans, index, &name),
+        |index| matches!(spans.values(index, &status, 0).items.first(), Some(Value::Status(Status::Error))),
+    )
+}
+
+fn read_text<'a>(spans: &'a dyn SpanSource, index: usize, attribute: &Attribute) -> Cow<'a, str> {
+    match spans.values(index, attribute, 0).items.into_iter().next() {
+        Some(Value::Text(text)) => text,
+        _ => Cow::Borrowed(""),
     }
 }
