@@ -57,18 +57,21 @@ fn narrow_by_spans<C: SpanColumns>(
 
 /// Removes the rows whose IDs show that they do not have a direct relation to any of `targets`.
 fn retain_related<C: SpanColumns>(columns: &C, rows: &mut Vec<u32>, relation: Relation, targets: &[u32]) {
-    let (ids, target_ids) = match relation {
-        Relation::Child => (columns.parent_ids(rows), columns.span_ids(targets)),
-        Relation::Parent => (columns.span_ids(rows), columns.parent_ids(targets)),
-        Relation::Sibling => (columns.parent_ids(rows), columns.parent_ids(targets)),
-        Relation::Descendant | Relation::Ancestor => return,
-    };
-    let target_ids = HashSet::from_iter(target_ids);
+    if matches!(relation, Relation::Descendant | Relation::Ancestor) {
+        return;
+    }
+
+    let own_ids = columns.span_ids(rows);
+    let ids = if relation == Relation::Parent { own_ids.clone() } else { columns.parent_ids(rows) };
+    let ids = Vec::from_iter(ids.into_iter().zip(own_ids));
+
+    let target_ids = HashSet::from_iter(columns.span_ids(targets));
+    let target_parent_ids =
+        (relation != Relation::Child).then(|| HashSet::from_iter(columns.parent_ids(targets)));
+    let related_ids = target_parent_ids.as_ref().unwrap_or(&target_ids);
 
     // A server span is also the child of the client span whose ID it shares.
-    let shared_ids = HashSet::from_iter(columns.span_ids(targets));
-    let ids = Vec::from_iter(ids.into_iter().zip(columns.span_ids(rows)));
-    retain_by(rows, &ids, |(id, own_id)| target_ids.contains(&id) || shared_ids.contains(&own_id));
+    retain_by(rows, &ids, |(id, own_id)| related_ids.contains(&id) || target_ids.contains(&own_id));
 }
 
 fn narrow_by_aggregate<C: SpanColumns>(
