@@ -27,7 +27,7 @@ mod workers;
 use tricord_wire::{Error, ErrorKind};
 
 pub use fast_path::{FastPathCache, FragmentFingerprint, INLINE_TIME_BUDGET};
-pub use response_stream::{EncodedResponse, ResponseEncoding};
+pub use response_stream::EncodedResponse;
 pub use task::FragmentTask;
 pub use trace::sample;
 pub use workers::{QueryPools, run_parallel};

@@ -17,28 +17,19 @@ use super::too_many_bytes;
 
 /// Maximum bytes of a partial per message.
 const MAX_CHUNK_BYTES: usize = 1 << 20;
-/// Approximate bytes of spans per partial if the response can have several partials.
+/// Approximate bytes of spans per partial.
 const TARGET_PARTIAL_BYTES: usize = 4 << 20;
-
-/// The response encoding that the caller accepts.
-#[derive(Clone, Copy, Debug)]
-pub struct ResponseEncoding {
-    /// Set by in-process callers. The bytes are neither compressed nor split, which saves reassembling them.
-    pub uncompressed: bool,
-    /// Whether the response can have several partials.
-    pub in_parts: bool,
-}
 
 /// A response whose first partial is encoded.
 pub struct EncodedResponse {
-    encoding: ResponseEncoding,
+    uncompressed: bool,
     first_partial: Bytes,
     /// Spans that are not encoded yet.
     remaining_spans: IntoIter<SpanRecord>,
 }
 
-fn encode(partial: &Partial, encoding: ResponseEncoding) -> Result<Bytes, Error> {
-    let bytes = if encoding.uncompressed { partial.encode_uncompressed() } else { partial.encode() };
+fn encode(partial: &Partial, uncompressed: bool) -> Result<Bytes, Error> {
+    let bytes = if uncompressed { partial.encode_uncompressed() } else { partial.encode() };
     bytes.map(Bytes::from).map_err(Error::internal)
 }
 
@@ -55,27 +46,23 @@ fn take_next_spans(spans: &mut IntoIter<SpanRecord>) -> Vec<SpanRecord> {
 }
 
 impl EncodedResponse {
-    /// Encodes a result, or its first partial.
+    /// Encodes a result, or its first partial. In-process callers set `uncompressed`. The bytes are then neither
+    /// compressed nor split, which saves reassembling them.
     ///
     /// # Errors
     /// `Limit` if the encoded partial exceeds `max_bytes`.
-    pub fn new(mut partial: Partial, max_bytes: u64, encoding: ResponseEncoding) -> Result<Self, Error> {
+    pub fn new(mut partial: Partial, max_bytes: u64, uncompressed: bool) -> Result<Self, Error> {
         let mut remaining_spans = Vec::new().into_iter();
         if let PartialBody::Spans(spans) = &mut partial.body {
-            if encoding.in_parts {
-                remaining_spans = std::mem::take(spans).into_iter();
-                *spans = take_next_spans(&mut remaining_spans);
-            } else if partial.truncated {
-                // Older callers would treat a truncated trace as complete.
-                return Err(too_many_bytes(max_bytes));
-            }
+            remaining_spans = std::mem::take(spans).into_iter();
+            *spans = take_next_spans(&mut remaining_spans);
         }
 
-        let first_partial = encode(&partial, encoding)?;
-        match first_partial.len() as u64 > max_bytes {
-            true => Err(too_many_bytes(max_bytes)),
-            false => Ok(Self { encoding, first_partial, remaining_spans }),
+        let first_partial = encode(&partial, uncompressed)?;
+        if first_partial.len() as u64 > max_bytes {
+            return Err(too_many_bytes(max_bytes));
         }
+        Ok(Self { uncompressed, first_partial, remaining_spans })
     }
 
     /// Returns the encoded size of the first partial in bytes.
@@ -85,34 +72,31 @@ impl EncodedResponse {
 
     /// Returns the message stream. Later partials are encoded as the stream is polled.
     pub fn into_messages(self) -> ResponseStream<pb::ExecuteChunk> {
-        let Self { encoding, first_partial, remaining_spans } = self;
+        let Self { uncompressed, first_partial, remaining_spans } = self;
         let later_partials = stream::unfold(remaining_spans, move |mut remaining_spans| async move {
             if remaining_spans.as_slice().is_empty() {
                 return None;
             }
             let next = move || {
                 let spans = PartialBody::Spans(take_next_spans(&mut remaining_spans));
-                (encode(&Partial::new(spans), encoding), remaining_spans)
+                (encode(&Partial::new(spans), uncompressed), remaining_spans)
             };
             Some(blocking(next).await)
         });
         let messages = move |partial: Result<Bytes, Error>| match partial {
-            Ok(partial) => stream::iter(split_into_chunks(partial, encoding).map(Ok)).left_stream(),
+            Ok(partial) => stream::iter(split_into_chunks(partial, uncompressed).map(Ok)).left_stream(),
             Err(error) => stream::iter([Err(error)]).right_stream(),
         };
         stream::iter([Ok(first_partial)]).chain(later_partials).flat_map(messages).boxed()
     }
 }
 
-fn split_into_chunks(
-    mut partial: Bytes,
-    encoding: ResponseEncoding,
-) -> impl Iterator<Item = pb::ExecuteChunk> {
-    let max_chunk_bytes = if encoding.uncompressed { usize::MAX } else { MAX_CHUNK_BYTES };
+fn split_into_chunks(mut partial: Bytes, uncompressed: bool) -> impl Iterator<Item = pb::ExecuteChunk> {
+    let max_chunk_bytes = if uncompressed { usize::MAX } else { MAX_CHUNK_BYTES };
     std::iter::from_fn(move || {
         (!partial.is_empty()).then(|| {
             let chunk = partial.split_to(partial.len().min(max_chunk_bytes));
-            pb::ExecuteChunk { partial: chunk, ends_partial: encoding.in_parts && partial.is_empty() }
+            pb::ExecuteChunk { partial: chunk, ends_partial: partial.is_empty() }
         })
     })
 }
@@ -142,32 +126,25 @@ mod tests {
     async fn splits_large_span_results_into_partials() {
         let sizes = [100, 3 << 20, 3 << 20, 100, 9 << 20, 100, 1000];
         let spans: Vec<SpanRecord> = (0..).zip(sizes).map(|(number, bytes)| span(number, bytes)).collect();
-        for (in_parts, uncompressed, expected) in [(true, true, 3), (true, false, 3), (false, false, 1)] {
-            let partial = Partial { truncated: in_parts, ..Partial::new(PartialBody::Spans(spans.clone())) };
-            let response =
-                EncodedResponse::new(partial, 1 << 30, ResponseEncoding { uncompressed, in_parts }).unwrap();
+        let partial = Partial { truncated: true, ..Partial::new(PartialBody::Spans(spans.clone())) };
+        for uncompressed in [true, false] {
+            let response = EncodedResponse::new(partial.clone(), 1 << 30, uncompressed).unwrap();
             let messages: Vec<_> = response.into_messages().try_collect().await.unwrap();
             let mut partials = Vec::new();
             for messages in messages.chunk_by(|message, _| !message.ends_partial) {
                 let bytes = messages.iter().flat_map(|message| message.partial.to_vec());
                 partials.push(Partial::decode_shared(bytes.collect::<Vec<_>>().into()).unwrap());
             }
-            assert_eq!((partials.len(), partials[0].truncated), (expected, in_parts));
+            assert_eq!((partials.len(), partials[0].truncated), (3, true));
             let spans_of = |partial: Partial| match partial.body {
                 PartialBody::Spans(spans) => spans,
                 other => panic!("{other:?}"),
             };
             assert_eq!(partials.into_iter().flat_map(spans_of).collect::<Vec<_>>(), spans);
         }
-        let is_rejected = |in_parts, truncated, max_bytes| {
-            let partial = Partial { truncated, ..Partial::new(PartialBody::Spans(spans.clone())) };
-            EncodedResponse::new(partial, max_bytes, ResponseEncoding { uncompressed: true, in_parts })
-                .is_err()
-        };
-        assert!(is_rejected(true, false, 1 << 20), "the first partial exceeds the size limit");
         assert!(
-            is_rejected(false, true, 1 << 30),
-            "a caller that accepts only one partial cannot detect truncation"
+            EncodedResponse::new(partial, 1 << 20, true).is_err(),
+            "the first partial exceeds the size limit"
         );
     }
 }

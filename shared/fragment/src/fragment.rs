@@ -50,16 +50,15 @@ pub struct Fragment {
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FragmentBody {
-    /// A PromQL or log operation for which tags act as labels. Returns the result of `body`. This is a
-    /// variant rather than a field so that a data node without support for tags rejects the fragment.
+    /// A PromQL or log operation for which tags act as labels. Returns the result of `body`.
     Tagged {
         /// The tags of the query.
         tags: Arc<TagMapping>,
         /// The operation.
         body: Box<FragmentBody>,
     },
-    /// An operation that reads samples of a tenant with downsampling rules. Returns the result of `body`. Like
-    /// `Tagged`, which may enclose it, this is a variant so that a data node without support rejects it.
+    /// An operation that reads samples of a tenant with downsampling rules. Returns the result of `body`.
+    /// `Tagged` may enclose it.
     Downsampled {
         /// The tenant's rules at the time of the query.
         cutoffs: SharedCutoffs,
@@ -185,12 +184,11 @@ pub struct PromqlFragment {
     /// The aggregation to apply to the resulting series, if any.
     pub aggregate: Option<AggregateSpec>,
     /// If the values of the result need more bytes than this, or the read is much larger than memory allows, the data node
-    /// stops and returns an empty, truncated partial. The proxy then requests a shorter range. 0 is unlimited, and older
-    /// releases ignore this field.
+    /// stops and returns an empty, truncated partial. The proxy then requests a shorter range. 0 is unlimited.
     #[serde(default, skip_serializing_if = "is_default")]
     pub max_slice_bytes: u64,
     /// Unless this is empty, the root of the expression is a many-to-one join, and this is an encoded partial with the
-    /// columns of its "one" side. Requires cluster format level 7.
+    /// columns of its "one" side.
     #[serde(default, skip_serializing_if = "Vec::is_empty", with = "serde_bytes")]
     pub operand: Vec<u8>,
 }

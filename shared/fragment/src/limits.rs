@@ -14,12 +14,11 @@ pub struct QueryLimits {
     /// Maximum size of the encoded partial in bytes.
     pub max_bytes: u64,
     /// Whether `max_samples` limits only the samples that a PromQL fragment holds at a time, instead of all samples
-    /// that it reads. Older releases count all samples, except perhaps those of an aggregation.
+    /// that it reads.
     #[serde(default, skip_serializing_if = "is_default")]
     #[serde(rename = "exempts_aggregations")]
     pub exempts_pushdown: bool,
-    /// Whether nobody waits for the result, so that low CPU and memory usage matter more than latency. Older releases
-    /// ignore this field.
+    /// Whether nobody waits for the result, so that low CPU and memory usage matter more than latency.
     #[serde(default, skip_serializing_if = "is_default")]
     pub is_background: bool,
 }
@@ -100,7 +99,6 @@ pub struct FragmentStats {
 
 /// The reads of a fragment from cold storage.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default)]
 pub struct ColdReadStats {
     /// Requests to the bucket.
     pub requests: u64,

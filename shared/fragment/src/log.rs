@@ -20,7 +20,6 @@ pub struct LogLinesQuery {
     /// Whether to return the oldest lines first.
     pub forward: bool,
     /// If set, returns only the lines after this cursor in query order, and fills in [`LogLine::ordinal`].
-    #[serde(default)]
     #[serde(rename = "from")]
     pub cursor: Option<LogCursor>,
     /// If set, returns only the lines that certain WAL entries have added. The query must be forward.
@@ -71,10 +70,8 @@ pub struct LogSeriesQuery {
     pub step_ns: i64,
     /// Grouping of the enclosing aggregation, if it can be applied on the data node, as
     /// `(is_without, label_names)`.
-    #[serde(default)]
     pub groups: Option<(bool, Vec<String>)>,
     /// Whether to group streams by their set of label names, ignoring the values.
-    #[serde(default)]
     #[serde(rename = "by_names")]
     pub label_names_only: bool,
 }
@@ -109,7 +106,6 @@ pub struct LogStreamsQuery {
     /// End of the time range in nanoseconds, exclusive.
     pub end_ns: i64,
     /// The information to return.
-    #[serde(default)]
     pub detail: StreamDetail,
 }
 

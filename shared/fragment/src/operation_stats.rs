@@ -76,9 +76,7 @@ pub struct OperationStatsQuery {
     pub buckets_self_time: bool,
     /// Whether the result has only [`OperationStats::spans`], which then includes duplicates.
     pub is_estimate: bool,
-    /// Whether the number of requests by service, failure and duration bucket is enough, in a single step. Release 0.2.0
-    /// ignores this, and returns all operations.
-    #[serde(default)]
+    /// Whether the number of requests by service, failure and duration bucket is enough, in a single step.
     pub is_summary: bool,
 }
 
@@ -250,7 +248,6 @@ pub struct OperationStats {
     /// The sum of the sampling weights of those spans.
     pub weighted_spans: u64,
     /// Whether the query covers a time whose stored traces have been sampled.
-    #[serde(default)]
     pub has_sampled_storage: bool,
 }
 

@@ -33,7 +33,6 @@ pub struct SerializedPlan {
     /// The protobuf encoding of the plan.
     pub bytes: Vec<u8>,
     /// The time zone of the session. The empty string is UTC.
-    #[serde(default)]
     pub time_zone: String,
 }
 

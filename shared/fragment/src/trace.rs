@@ -176,7 +176,6 @@ pub struct TraceSummary {
     /// Number of spans with an error status.
     pub errors: u32,
     /// Number of spans whose parent is missing.
-    #[serde(default)]
     pub orphans: u32,
     /// The spans that satisfy the conditions, up to the requested limit.
     pub matched: Vec<MatchedSpan>,

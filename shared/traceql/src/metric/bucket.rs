@@ -11,7 +11,7 @@ const PRECISE_OFFSET: u32 = 64;
 
 /// A range of values. Its number is the last element of a series key.
 ///
-/// Older data nodes and federation members ignore the hint `precise`, so a merged result can have both
+/// Tempo members of a federation ignore the hint `precise`, so a merged result can have both
 /// power-of-two and precise buckets. Their numbers are therefore disjoint:
 ///
 /// | Number | Values |
