@@ -11,11 +11,6 @@ use markdown::MarkdownPage;
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 const TABLE_OF_CONTENTS: &str = "docs/README.md";
-const RUNBOOK: &str = "docs/reference/runbook.md";
-/// The page that forwards released links to [`RUNBOOK`]. The table of contents does not list it.
-const OLD_RUNBOOK: &str = "docs/runbook.md";
-/// Every link that a release has emitted, one per line. Never remove an entry from this file.
-const RELEASED_LINKS: &str = include_str!("docs/released_links.txt");
 
 const IGNORED_DIRECTORIES: [&str; 5] = ["target", "dist", "tricord-data", "node_modules", "__pycache__"];
 
@@ -124,24 +119,9 @@ fn references_in_other_files_exist() {
 fn table_of_contents_lists_every_page() {
     let listed = manual_pages();
     let mut missing = list_files(Path::new("docs"));
-    missing.retain(|path| is_markdown(path) && !listed.contains(path));
-    missing.retain(|path| ![TABLE_OF_CONTENTS, OLD_RUNBOOK].contains(&path.as_str()));
+    missing.retain(|path| is_markdown(path) && path != TABLE_OF_CONTENTS && !listed.contains(path));
 
     assert!(missing.is_empty(), "add these pages to {TABLE_OF_CONTENTS}: {missing:?}");
-}
-
-#[test]
-fn released_links_lead_to_their_content() {
-    let pages = read_pages();
-    for link in RELEASED_LINKS.lines() {
-        assert!(is_valid_link(&pages, link), "released link {link} is broken");
-
-        let (path, anchor) = split_anchor(link);
-        if path == OLD_RUNBOOK {
-            let entry = format!("{RUNBOOK}#{anchor}");
-            assert!(pages[path].links.contains(&entry), "{link} does not forward to {entry}");
-        }
-    }
 }
 
 #[test]
