@@ -10,8 +10,6 @@ use crate::server::reload;
 
 /// The variable with jemalloc's options.
 const OPTIONS_VARIABLE: &str = "_RJEM_MALLOC_CONF";
-/// Older releases documented this variable as the way to prevent the re-execution.
-const LEGACY_OPTIONS_VARIABLE: &str = "MIMALLOC_PURGE_DELAY";
 /// Freed pages are returned immediately, and only two arenas keep free blocks.
 const SMALL_MEMORY_OPTIONS: &str = "dirty_decay_ms:0,narenas:2";
 /// RocksDB and zstd use glibc's allocator, in which each thread's heap would keep the size of its own peak.
@@ -23,9 +21,7 @@ const SMALL_MEMORY_LIMIT_BYTES: u64 = 1 << 30;
 /// immediately. Otherwise about 100 MiB of them stay resident under write load. jemalloc reads its options
 /// before `main`, and changing them later would need unsafe code.
 pub(super) fn configure_allocator(memory_limit_bytes: u64) -> Result<()> {
-    let is_configured =
-        [OPTIONS_VARIABLE, LEGACY_OPTIONS_VARIABLE].iter().any(|name| std::env::var_os(name).is_some());
-    if memory_limit_bytes >= SMALL_MEMORY_LIMIT_BYTES || is_configured {
+    if memory_limit_bytes >= SMALL_MEMORY_LIMIT_BYTES || std::env::var_os(OPTIONS_VARIABLE).is_some() {
         return Ok(());
     }
 
