@@ -141,7 +141,7 @@ pub(crate) struct ParentArguments {
 #[derive(Clone, Copy, Debug, Args)]
 pub(crate) struct TimeoutArguments {
     /// Timeout for requests to the metadata group
-    #[arg(long, visible_alias = "timeout-s", value_name = "DURATION", default_value = "30s", value_parser = parse_duration)]
+    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_duration)]
     pub(crate) timeout: Duration,
 }
 

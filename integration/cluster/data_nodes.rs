@@ -174,7 +174,7 @@ async fn local_cluster_does_not_restart_drained_nodes() -> Result<()> {
     let before = listed_data_nodes(&dir)?;
     let ids = before.iter().map(|(name, id, _)| (name.as_str(), *id)).collect::<Vec<_>>();
     ensure!(ids == [("querier-1", 1), ("querier-2", 2), ("querier-3", 3), ("querier-4", 4)], "{ids:?}");
-    run_tricord(&["cluster", "drain", "2", "--wait-s", "60", "--metadata", &metadata]).await?;
+    run_tricord(&["cluster", "drain", "2", "--wait", "60s", "--metadata", &metadata]).await?;
     cluster.process("querier-2")?.signal(rustix::process::Signal::TERM)?;
     let names = |list: &[(String, u64, u64)]| list.iter().map(|(name, ..)| name.clone()).collect::<Vec<_>>();
     let remaining = ["querier-1", "querier-3", "querier-4"];

@@ -169,7 +169,7 @@ async fn cluster_matches_one_process_after_shard_moves_and_a_failover() -> Resul
     // Draining a node moves a replica of every shard to the new node.
     cluster.add_node().await?;
     let drained = cluster.member("querier-1")?.id.to_string();
-    let drain = ["cluster", "drain", &drained, "--wait-s", "60", "--metadata", &metadata];
+    let drain = ["cluster", "drain", &drained, "--wait", "60s", "--metadata", &metadata];
     eventually(TIMEOUT, || run_tricord(&drain)).await?;
     let found = eventually(TIMEOUT, || fixture.check(&proxy)).await.context("after the drain")?;
     ensure!(found == expected, "the catalog changed during the drain");

@@ -13,7 +13,7 @@ const TIMEOUT: Duration = Duration::from_secs(60);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn stores_its_own_metrics_and_traces() -> Result<()> {
-    let flags = ["--own-telemetry=true", "--own-telemetry-interval-s=1"];
+    let flags = ["--own-telemetry=true", "--own-telemetry-interval=1s"];
     let tricord = SingleProcess::builder(BINARY).flags(flags).start().await?;
     let (client, system_tenant) = (tricord.client(), tricord.client().with_tenant("tricord"));
     client.import("hello 1\n").await?;

@@ -8,13 +8,10 @@ use serde_yaml_ng::Value;
 
 use crate::BINARY;
 
-/// Every released setting. Never remove an entry from this file.
-const RELEASED_SETTINGS: &str = include_str!("settings/released.yaml");
-/// The same settings as `tricord config` prints them in the current version.
-const PRINTED_SETTINGS: &str = include_str!("settings/printed.yaml");
+/// Every setting with a value other than its default, as `tricord config` prints it.
+const ALL_SETTINGS: &str = include_str!("settings/printed.yaml");
 
-/// Command lines that cover every flag of the first release that is not a setting, and every setting that
-/// `tricord cluster` commands accept.
+/// Command lines with released flags, including the settings that `tricord cluster` commands accept.
 const RELEASED_COMMANDS: [&str; 20] = [
     "--version",
     "all --parent-pid=1",
@@ -23,23 +20,23 @@ const RELEASED_COMMANDS: [&str; 20] = [
     "proxy --parent-pid=1",
     "metadata --parent-pid=1",
     "local-cluster --metadata=1 --data-nodes=1 --ingesters=1 --proxies=1 --base-port=20000 --data-dir=x --replicas=1 \
-     --min-insync=1 --shards=1 --ready-timeout-s=5 --no-restart --add-node --parent-pid=1",
+     --min-insync=1 --shards=1 --ready-timeout=5s --no-restart --add-node --parent-pid=1",
     "query up --config=x --url=a:1 --time=1 --start=1 --end=1 --step=1 --tenant=a --json --allow-partial --explain",
     "check x --json",
-    "cluster init --config=x --metadata=a:1 --replicas=1 --min-insync=1 --shards=1 --if-absent --timeout-s=5 --json",
-    "cluster status --config=x --metadata=a:1 --timeout-s=5 --json",
+    "cluster init --config=x --metadata=a:1 --replicas=1 --min-insync=1 --shards=1 --if-absent --timeout=5s --json",
+    "cluster status --config=x --metadata=a:1 --timeout=5s --json",
     "cluster backup --config=x --metadata=a:1 --rpc-listen=a:1 --into=x --data-nodes=a:1,b:1 --partial \
-     --max-bytes-per-s=131072 --part-bytes=65536 --timeout-s=5",
-    "cluster restore --config=x --metadata=a:1 --rpc-listen=a:1 --from=x --partial --max-bytes-per-s=131072 --wait-s=5 \
-     --timeout-s=5",
-    "cluster recover --config=x --metadata=a:1 --data-nodes=a:1,b:1 --confirm=x --timeout-s=5",
+     --max-bytes-per-s=131072 --part-bytes=65536 --timeout=5s",
+    "cluster restore --config=x --metadata=a:1 --rpc-listen=a:1 --from=x --partial --max-bytes-per-s=131072 --wait=5s \
+     --timeout=5s",
+    "cluster recover --config=x --metadata=a:1 --data-nodes=a:1,b:1 --confirm=x --timeout=5s",
     "cluster limits shop --config=x --metadata=a:1 --rpc-listen=a:1 --rate=1 --burst=1 --max-labels=1 \
-     --max-label-name-bytes=1 --max-label-value-bytes=1 --clear --timeout-s=5 --json",
-    "cluster gone 1 --config=x --metadata=a:1 --timeout-s=5",
-    "cluster join a:1 --config=x --metadata=a:1 --timeout-s=5",
-    "cluster remove 1 --config=x --metadata=a:1 --timeout-s=5",
-    "cluster replace 1 a:1 --config=x --metadata=a:1 --timeout-s=5",
-    "cluster drain 1 --config=x --metadata=a:1 --undo --no-wait --wait-s=5 --allow-fewer-copies --timeout-s=5",
+     --max-label-name-bytes=1 --max-label-value-bytes=1 --clear --timeout=5s --json",
+    "cluster gone 1 --config=x --metadata=a:1 --timeout=5s",
+    "cluster join a:1 --config=x --metadata=a:1 --timeout=5s",
+    "cluster remove 1 --config=x --metadata=a:1 --timeout=5s",
+    "cluster replace 1 a:1 --config=x --metadata=a:1 --timeout=5s",
+    "cluster drain 1 --config=x --metadata=a:1 --undo --no-wait --wait=5s --allow-fewer-copies --timeout=5s",
 ];
 
 fn run_tricord(args: &[String], variables: &[(String, String)]) -> Output {
@@ -61,8 +58,10 @@ fn print_config(args: &[String], variables: &[(String, String)]) -> String {
 fn flatten_settings(yaml: &str) -> BTreeMap<String, String> {
     fn walk(prefix: &str, value: &Value, settings: &mut BTreeMap<String, String>) {
         let is_section = !["retention_classes", "ingester.limits.tenants"].contains(&prefix);
-        let text =
-            |value: &Value| serde_yaml_ng::to_string(value).unwrap().trim().trim_matches('\'').to_owned();
+        let text = |value: &Value| match value {
+            Value::String(text) => text.clone(),
+            value => serde_yaml_ng::to_string(value).unwrap().trim().to_owned(),
+        };
         let text = match value {
             Value::Mapping(fields) if is_section => {
                 for (name, value) in fields {
@@ -84,50 +83,65 @@ fn flatten_settings(yaml: &str) -> BTreeMap<String, String> {
     settings
 }
 
-#[test]
-fn released_settings_work_as_key_flag_and_variable() {
-    let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("integration/server/settings/released.yaml");
-    assert_eq!(print_config(&[format!("--config={}", file.display())], &[]), PRINTED_SETTINGS);
+/// Checks that `yaml` gives the same settings as a file, as flags and as variables, and returns them as printed.
+fn print_from_all_sources(yaml: &str) -> String {
+    let file = tempfile::NamedTempFile::new().unwrap();
+    std::fs::write(file.path(), yaml).unwrap();
+    let printed = print_config(&[format!("--config={}", file.path().display())], &[]);
 
-    let released = flatten_settings(RELEASED_SETTINGS);
+    let settings = flatten_settings(yaml);
     let flags: Vec<String> =
-        released.iter().map(|(path, text)| format!("--{}={text}", path.replace(['.', '_'], "-"))).collect();
-    assert_eq!(print_config(&flags, &[]), PRINTED_SETTINGS);
+        settings.iter().map(|(path, text)| format!("--{}={text}", path.replace(['.', '_'], "-"))).collect();
+    assert_eq!(print_config(&flags, &[]), printed);
 
     let variable = |path: &str| format!("TRICORD_{}", path.replace('.', "_").to_uppercase());
     let variables: Vec<(String, String)> =
-        released.iter().map(|(path, text)| (variable(path), text.clone())).collect();
-    assert_eq!(print_config(&[], &variables), PRINTED_SETTINGS);
+        settings.iter().map(|(path, text)| (variable(path), text.clone())).collect();
+    assert_eq!(print_config(&[], &variables), printed);
+    printed
+}
 
-    // Every value must differ from its default, or the checks above would not detect an ignored setting.
+#[test]
+fn every_setting_works_as_key_flag_and_variable() {
+    assert_eq!(print_from_all_sources(ALL_SETTINGS), ALL_SETTINGS);
+
+    // Every value must differ from its default, or the check above would not detect an ignored setting.
     let defaults = flatten_settings(&print_config(&[], &[]));
-    let printed = flatten_settings(PRINTED_SETTINGS);
-    assert_eq!(printed.len(), released.len());
-    for (path, text) in printed {
+    for (path, text) in flatten_settings(ALL_SETTINGS) {
         assert_ne!(defaults.get(&path), Some(&text), "{path}");
     }
 }
 
 #[test]
-fn setting_aliases_conflict_in_files_and_override_in_flags() {
-    let dir = tempfile::tempdir().unwrap();
-    let file = dir.path().join("tricord.yaml");
-    std::fs::write(&file, "querier: { lease: 1s, lease_ms: 2000 }").unwrap();
-    let output = run_tricord(&["config".to_owned(), format!("--config={}", file.display())], &[]);
-    let error = String::from_utf8_lossy(&output.stderr);
-    assert!(!output.status.success() && error.contains("are the same setting"), "{error}");
+fn other_notations_are_normalized() {
+    let yaml = "{retention: 2w, memory_limit: 1.5GiB, proxy: {hedge_after: 0}, \
+                ingester: {max_body_bytes: 1048576, limits: {tenants: {shop: {rate: 50000}}}}}";
 
-    // The last flag wins, regardless of which alias it uses and whether it precedes the subcommand.
-    for (flags, lease) in [
-        (["--querier-lease-ms=1200", "--querier-lease=1s"], "lease: 1s"),
-        (["--querier-lease=1s", "--querier-lease-ms=1200"], "lease: 1200ms"),
+    let printed = print_from_all_sources(yaml);
+    for line in [
+        "retention: 14d",
+        "memory_limit: 1536MiB",
+        "hedge_after: 0s",
+        "max_body_bytes: 1MiB",
+        "rate: 50000.0",
     ] {
-        let flags = flags.map(str::to_owned);
-        assert!(print_config(&flags, &[]).contains(lease), "{flags:?}");
-        let [before, after] = flags;
-        let output = run_tricord(&[before, "config".to_owned(), after], &[]);
-        assert!(String::from_utf8_lossy(&output.stdout).contains(lease), "{output:?}");
+        assert!(printed.contains(line), "no {line:?} in\n{printed}");
     }
+}
+
+#[test]
+fn last_of_repeated_flags_applies() {
+    let flags = ["--querier-lease=1s", "--querier-lease=1200ms"].map(str::to_owned);
+    assert!(print_config(&flags, &[]).contains("lease: 1200ms"));
+}
+
+#[test]
+fn duration_variable_with_a_unit_in_its_name_is_rejected() {
+    let variables = [("TRICORD_QUERIER_LEASE_MS".to_owned(), "1200".to_owned())];
+    let output = run_tricord(&["config".to_owned()], &variables);
+
+    let error = String::from_utf8_lossy(&output.stderr);
+    assert!(!output.status.success() && error.contains("set TRICORD_QUERIER_LEASE to"), "{error}");
 }
 
 #[test]

@@ -131,7 +131,7 @@ fn with_listed_settings(mut group: Command, commands: &[(&'static str, &[&str])]
                 matches!(path, "rpc_tls" | "rpc_secret_file") || paths.contains(&path)
             };
             let accepted = settings::all().iter().filter(is_accepted);
-            command.arg(config_file_flag()).args(accepted.flat_map(flags_with_aliases))
+            command.arg(config_file_flag()).args(accepted.map(setting_flag))
         });
     }
     group
@@ -148,10 +148,7 @@ fn with_all_settings(command: Command, section: Option<&str>) -> Command {
             || setting.section() == section
             || (setting.section(), section) == (Some("rules"), Some("proxy"))
             || matches!((setting.section(), section), (Some("operator"), Some("ingester" | "proxy")));
-        for flag in flags_with_aliases(setting) {
-            let is_hidden = !belongs_to_role || flag.is_hide_set();
-            command = command.arg(flag.hide(is_hidden).long_help(setting.help()));
-        }
+        command = command.arg(setting_flag(setting).hide(!belongs_to_role).long_help(setting.help()));
     }
     command
 }
@@ -165,21 +162,6 @@ fn config_file_flag() -> Arg {
         .help("YAML settings file [env: TRICORD_CONFIG]")
         .value_parser(value_parser!(PathBuf))
         .display_order(0)
-}
-
-/// Returns the flag of a setting, and hidden flags for its deprecated names.
-fn flags_with_aliases(setting: &SettingSpec) -> impl Iterator<Item = Arg> {
-    let deprecated = settings::deprecated_names(&setting.path).map(move |name| {
-        // If a setting is given under several names, the last flag wins. The value is optional so that
-        // `--help` also works directly after a deprecated flag.
-        Arg::new(name.to_owned())
-            .long(settings::flag_name(name))
-            .overrides_with(setting.path.clone())
-            .num_args(0..=1)
-            .default_missing_value("")
-            .hide(true)
-    });
-    std::iter::once(setting_flag(setting)).chain(deprecated)
 }
 
 fn setting_flag(setting: &SettingSpec) -> Arg {

@@ -69,7 +69,7 @@ pub(crate) struct LocalClusterArguments {
     #[arg(long, value_name = "N", default_value_t = 64)]
     shards: u32,
     /// Timeout for all processes to become ready
-    #[arg(long, visible_alias = "ready-timeout-s", value_name = "DURATION", default_value = "2m", value_parser = tricord_cli::parse_duration)]
+    #[arg(long, value_name = "DURATION", default_value = "2m", value_parser = tricord_cli::parse_duration)]
     ready_timeout: Duration,
     /// Do not restart processes that exit
     #[arg(long)]

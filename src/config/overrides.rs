@@ -89,10 +89,8 @@ impl CliOverrides {
         }
         let mut flags = BTreeMap::new();
         for setting in settings::all() {
-            for name in setting.names() {
-                if let Ok(Some(text)) = matches.try_get_one::<String>(name) {
-                    flags.insert(setting.path.clone(), settings::with_unit(name, text));
-                }
+            if let Ok(Some(text)) = matches.try_get_one::<String>(&setting.path) {
+                flags.insert(setting.path.clone(), text.clone());
             }
         }
         Self {

@@ -4,7 +4,6 @@
 //! every field of these types, so adding a setting to a role needs no change here.
 
 mod cluster;
-mod deprecated;
 mod from_types;
 mod load;
 mod reference_doc;
@@ -23,7 +22,6 @@ use tricord_model::{ByteSize, HumanDuration, LogRetention, SizeError, deserializ
 use tricord_runtime::redact_url;
 use tricord_telemetry::LogFormat;
 
-pub(crate) use self::deprecated::{deprecated_names, with_unit};
 pub(crate) use self::from_types::{SettingSpec, all, flag_name};
 pub(crate) use self::load::unknown_variables;
 pub use self::load::{SettingsSources, load};

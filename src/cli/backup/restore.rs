@@ -54,7 +54,7 @@ pub(crate) struct RestoreArguments {
     #[command(flatten)]
     throttle: ThrottleArguments,
     /// Maximum time to wait until the restored shards have enough in-sync replicas [default: unlimited]
-    #[arg(long, visible_alias = "wait-s", value_name = "DURATION", value_parser = tricord_cli::parse_duration)]
+    #[arg(long, value_name = "DURATION", value_parser = tricord_cli::parse_duration)]
     wait: Option<Duration>,
     #[command(flatten)]
     timeout_arguments: TimeoutArguments,

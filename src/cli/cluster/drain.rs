@@ -27,7 +27,7 @@ pub(crate) struct DrainArguments {
     #[arg(long)]
     no_wait: bool,
     /// Maximum time to wait for the drain to finish [default: unlimited]
-    #[arg(long, visible_alias = "wait-s", value_name = "DURATION", value_parser = tricord_cli::parse_duration, conflicts_with = "no_wait")]
+    #[arg(long, value_name = "DURATION", value_parser = tricord_cli::parse_duration, conflicts_with = "no_wait")]
     wait: Option<Duration>,
     /// Drain even if shards end up with fewer replicas than --replicas
     #[arg(long)]

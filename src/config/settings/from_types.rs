@@ -12,7 +12,6 @@ use serde_json::Value;
 use serde_yaml_ng::{Mapping, Value as Yaml};
 
 use super::Settings;
-use super::deprecated::deprecated_names;
 
 /// Describes a setting, which can be set by a flag, an environment variable or the settings file.
 #[derive(Clone, Debug)]
@@ -44,11 +43,6 @@ impl SettingSpec {
     /// Returns the section that contains the setting, or `None` for shared settings.
     pub(crate) fn section(&self) -> Option<&str> {
         self.path.split_once('.').map(|(section, _)| section)
-    }
-
-    /// Returns all names of the setting, with the current name last.
-    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
-        deprecated_names(&self.path).chain([self.path.as_str()])
     }
 
     pub(crate) fn is_boolean(&self) -> bool {

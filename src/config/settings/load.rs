@@ -11,8 +11,7 @@ use figment::providers::Serialized;
 use serde_json::{Map, Value};
 
 use super::Settings;
-use super::deprecated::with_unit;
-use super::from_types::{SettingSpec, all, flag_name, variable_name};
+use super::from_types::{all, flag_name, variable_name};
 
 /// The sources of settings, in increasing order of precedence.
 pub struct SettingsSources<'a> {
@@ -33,26 +32,7 @@ pub fn load(sources: &SettingsSources<'_>) -> Result<Settings> {
         file_text = read_file().with_context(|| format!("cannot read settings file {}", path.display()))?;
         layers = layers.merge(Serialized::defaults(parse_file(path, &file_text)?));
     }
-    let mut overrides = Map::new();
-    for setting in all() {
-        // The current name comes last, so it overrides deprecated names.
-        for name in setting.names() {
-            let variable = variable_name(name);
-            if let Some(text) = (sources.environment)(&variable) {
-                let value = setting.parse(&with_unit(name, &text));
-                insert_at_path(
-                    &mut overrides,
-                    &setting.path,
-                    value.with_context(|| format!("environment variable {variable}"))?,
-                );
-            }
-        }
-        if let Some(text) = sources.flags.get(&setting.path) {
-            let value = setting.parse(text).with_context(|| format!("--{}", flag_name(&setting.path)))?;
-            insert_at_path(&mut overrides, &setting.path, value);
-        }
-    }
-    let overrides = Value::Object(overrides);
+    let overrides = Value::Object(parse_overrides(sources)?);
 
     // `Figment::extract` would compile the deserializers of all settings for several source types.
     let merged = layers.merge(Serialized::defaults(&overrides)).find_value("")?;
@@ -71,6 +51,29 @@ pub fn load(sources: &SettingsSources<'_>) -> Result<Settings> {
 
     settings.validate()?;
     Ok(settings)
+}
+
+/// Returns the values of the environment variables and flags, in the structure of the settings file.
+fn parse_overrides(sources: &SettingsSources<'_>) -> Result<Map<String, Value>> {
+    let mut overrides = Map::new();
+    for setting in all() {
+        let variable = variable_name(&setting.path);
+        if let Some(text) = (sources.environment)(&variable) {
+            let value = setting.parse(&text).with_context(|| format!("environment variable {variable}"))?;
+            insert_at_path(&mut overrides, &setting.path, value);
+        } else if setting.value_name == "DURATION"
+            && (sources.environment)(&format!("{variable}_MS")).is_some()
+        {
+            // A warning is not enough, because the intended lease or WAL sync interval may protect data.
+            bail!("unknown environment variable {variable}_MS; set {variable} to a duration such as 500ms");
+        }
+
+        if let Some(text) = sources.flags.get(&setting.path) {
+            let value = setting.parse(text).with_context(|| format!("--{}", flag_name(&setting.path)))?;
+            insert_at_path(&mut overrides, &setting.path, value);
+        }
+    }
+    Ok(overrides)
 }
 
 /// Converts a deserialization error to a message that names the invalid setting.
@@ -95,7 +98,7 @@ fn describe_error(error: figment::Error) -> anyhow::Error {
 pub(crate) fn unknown_variables(names: impl Iterator<Item = String>) -> Vec<String> {
     const NON_SETTING_VARIABLES: [&str; 5] =
         ["TRICORD_CONFIG", "TRICORD_URL", "TRICORD_TENANT", "TRICORD_CACHE", "TRICORD_VENV"];
-    let known: Vec<String> = all().iter().flat_map(SettingSpec::names).map(variable_name).collect();
+    let known: Vec<String> = all().iter().map(|setting| variable_name(&setting.path)).collect();
 
     let is_from_kubernetes = |name: &str| {
         name.ends_with("_SERVICE_HOST")
@@ -126,13 +129,6 @@ fn insert_at_path(fields: &mut Map<String, Value>, path: &str, value: Value) {
     }
 }
 
-fn remove_at_path(fields: &mut Map<String, Value>, path: &str) -> Option<Value> {
-    match path.split_once('.') {
-        None => fields.remove(path),
-        Some((section, rest)) => remove_at_path(fields.get_mut(section)?.as_object_mut()?, rest),
-    }
-}
-
 /// Parses the settings file. Rejects unknown names, because a misspelled setting would silently have no
 /// effect.
 fn parse_file(path: &Path, text: &str) -> Result<Value> {
@@ -144,35 +140,12 @@ fn parse_file(path: &Path, text: &str) -> Result<Value> {
         Value::Object(fields) => fields,
         _ => bail!("settings file {display_path} must be a mapping of names to values"),
     };
-    for setting in all() {
-        normalize_names(&mut fields, setting).with_context(|| format!("settings file {display_path}"))?;
-    }
     remove_empty_sections(&mut fields, "");
     if let Some(name) = find_unknown(&fields, "") {
         let error = tricord_yaml::Error::at_path(text, name.split('.'), format!("unknown setting {name:?}"));
         bail!("settings file {display_path}: {error}; run `tricord config` to list all settings");
     }
     Ok(Value::Object(fields))
-}
-
-/// Moves a value from any of a setting's names to the current name, and adds the unit to a plain number.
-fn normalize_names(fields: &mut Map<String, Value>, setting: &SettingSpec) -> Result<()> {
-    let entries: Vec<(&str, Value)> =
-        setting.names().filter_map(|name| Some((name, remove_at_path(fields, name)?))).collect();
-    if let [(first, _), (second, _), ..] = entries.as_slice() {
-        bail!("{first} and {second} are the same setting; remove one of them");
-    }
-    for (name, value) in entries {
-        let value = match &value {
-            Value::String(text) => with_unit(name, text).into(),
-            Value::Number(number) if setting.value_name == "DURATION" => {
-                with_unit(name, &number.to_string()).into()
-            }
-            _ => value,
-        };
-        insert_at_path(fields, &setting.path, value);
-    }
-    Ok(())
 }
 
 /// Removes sections, lists and maps whose value is null, which happens if all of their lines are commented
