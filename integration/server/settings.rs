@@ -9,7 +9,7 @@ use serde_yaml_ng::Value;
 use crate::BINARY;
 
 /// Every setting with a value other than its default, as `tricord config` prints it.
-const ALL_SETTINGS: &str = include_str!("settings/printed.yaml");
+const ALL_SETTINGS: &str = include_str!("settings.yaml");
 
 /// Command lines with released flags, including the settings that `tricord cluster` commands accept.
 const RELEASED_COMMANDS: [&str; 20] = [
