@@ -4,11 +4,10 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use anyhow::{Context, Result, anyhow, bail};
-use figment::Figment;
-use figment::error::{Actual, Kind};
-use figment::providers::Serialized;
+use anyhow::{Context, Result, bail};
 use serde_json::{Map, Value};
+use serde_path_to_error::Segment;
+use tricord_runtime::redact_url;
 
 use super::Settings;
 use super::from_types::{all, flag_name, variable_name};
@@ -25,26 +24,28 @@ pub struct SettingsSources<'a> {
 
 /// Merges `sources` over the defaults and validates the result.
 pub fn load(sources: &SettingsSources<'_>) -> Result<Settings> {
-    let mut layers = Figment::new();
+    let mut merged = Value::Object(Map::new());
     let mut file_text = String::new();
     if let Some(path) = sources.file {
         let read_file = || anyhow::Ok(tricord_yaml::decode(&std::fs::read(path)?)?);
         file_text = read_file().with_context(|| format!("cannot read settings file {}", path.display()))?;
-        layers = layers.merge(Serialized::defaults(parse_file(path, &file_text)?));
+        merged = parse_file(path, &file_text)?;
     }
     let overrides = Value::Object(parse_overrides(sources)?);
+    merge(&mut merged, &overrides);
 
-    // `Figment::extract` would compile the deserializers of all settings for several source types.
-    let merged = layers.merge(Serialized::defaults(&overrides)).find_value("")?;
-    let mut settings: Settings = merged.deserialize().map_err(|error| {
-        let path = error.path.clone();
-        let is_from_file = overrides.pointer(&format!("/{}", path.join("/"))).is_none() && !path.is_empty();
-        let text = if is_from_file { file_text.as_str() } else { "" };
-        tricord_yaml::Error::at_path(text, path.iter().map(String::as_str), describe_error(error).to_string())
+    let mut settings: Settings = serde_path_to_error::deserialize(&merged).map_err(|error| {
+        let path: Vec<String> = error.path().iter().map(segment_name).collect();
+        let pointer = format!("/{}", path.join("/"));
+        let message = describe_error(&path, merged.pointer(&pointer), error.inner());
+
+        // Only a value from the file has a position.
+        let text = if overrides.pointer(&pointer).is_none() { file_text.as_str() } else { "" };
+        tricord_yaml::Error::at_path(text, path.iter().map(String::as_str), message)
     })?;
-    settings.has_explicit_shards = merged.find_ref("shards").is_some();
-    settings.has_explicit_retention = merged.find_ref("retention").is_some();
-    settings.has_explicit_traces_full_retention = merged.find_ref("traces_full_retention").is_some();
+    settings.has_explicit_shards = merged.get("shards").is_some();
+    settings.has_explicit_retention = merged.get("retention").is_some();
+    settings.has_explicit_traces_full_retention = merged.get("traces_full_retention").is_some();
     // A settings file that was copied from `tricord config` must behave like the defaults.
     settings.proxy.has_explicit_max_samples =
         settings.proxy.max_samples != tricord_proxy::Config::default().max_samples;
@@ -76,20 +77,43 @@ fn parse_overrides(sources: &SettingsSources<'_>) -> Result<Map<String, Value>> 
     Ok(overrides)
 }
 
-/// Converts a deserialization error to a message that names the invalid setting.
-fn describe_error(error: figment::Error) -> anyhow::Error {
-    let reason = match &error.kind {
-        Kind::UnknownVariant(value, choices) => format!("{value:?} is not one of {}", choices.join(", ")),
-        Kind::InvalidType(Actual::Unit, _) => "missing value; set a value or remove the line".to_owned(),
-        Kind::InvalidType(Actual::Str(text), expected) => {
-            format!("invalid type: found string {:?}, expected {expected}", tricord_runtime::redact_url(text))
+/// Merges maps key by key. Any other value of `overrides`, including a list, replaces that of `base`.
+fn merge(base: &mut Value, overrides: &Value) {
+    match (base, overrides) {
+        (Value::Object(fields), Value::Object(overrides)) => {
+            for (name, value) in overrides {
+                merge(fields.entry(name).or_insert(Value::Null), value);
+            }
         }
-        kind => kind.to_string(),
+        (base, value) => base.clone_from(value),
+    }
+}
+
+/// Returns a key, or a list index without brackets.
+fn segment_name(segment: &Segment) -> String {
+    match segment {
+        Segment::Seq { index } => index.to_string(),
+        key => key.to_string(),
+    }
+}
+
+/// Returns a message that names the setting at `path`, whose `value` cannot be deserialized.
+fn describe_error(path: &[String], value: Option<&Value>, error: &serde_json::Error) -> String {
+    let name = path.join(".");
+    let enumeration = all().iter().find(|setting| setting.path == name && !setting.choices.is_empty());
+    let reason = match (value, enumeration) {
+        (Some(Value::Null), _) => "missing value; set a value or remove the line".to_owned(),
+        (Some(value), Some(setting)) => format!("{value} is not one of {}", setting.choices.join(", ")),
+        // The error may quote a URL with a password.
+        (Some(Value::String(text)), None) => {
+            error.to_string().replace(&format!("{text:?}"), &format!("{:?}", redact_url(text)))
+        }
+        _ => error.to_string(),
     };
-    match error.path.as_slice() {
-        [] => anyhow!("settings file: {reason}"),
-        [classes, name] if classes == "retention_classes" => anyhow!("retention class {name:?}: {reason}"),
-        path => anyhow!("setting {}: {reason}", path.join(".")),
+
+    match path {
+        [classes, class] if classes == "retention_classes" => format!("retention class {class:?}: {reason}"),
+        _ => format!("setting {name}: {reason}"),
     }
 }
 
@@ -187,7 +211,20 @@ fn find_unknown(fields: &Map<String, Value>, prefix: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use serde_json::json;
+
     use super::*;
+
+    #[test]
+    fn overrides_extend_maps_and_replace_lists() {
+        let mut merged = json!({ "classes": { "a": 1, "b": 2 }, "list": [1, 2], "empty": null });
+        merge(&mut merged, &json!({ "classes": { "b": 3, "c": 4 }, "list": [5], "empty": { "d": 6 } }));
+
+        assert_eq!(
+            merged,
+            json!({ "classes": { "a": 1, "b": 3, "c": 4 }, "list": [5], "empty": { "d": 6 } })
+        );
+    }
 
     #[test]
     fn only_a_changed_max_samples_limits_aggregations() {
