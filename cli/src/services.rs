@@ -97,9 +97,7 @@ fn render(list: &ServiceList) -> String {
 
 fn render_row(ServiceSummary { service, details }: &ServiceSummary) -> Vec<String> {
     let signals: Vec<String> = details.activity.signals.iter().map(variant_name).collect();
-    // An older server does not report the current versions.
-    let has_current_versions = !details.current_versions.is_empty() || details.activity.is_down;
-    let versions = if has_current_versions { &details.current_versions } else { &details.versions };
+    let versions = &details.current_versions;
     let (older, newest) = versions.split_at(versions.len().saturating_sub(MAX_VERSIONS));
     let down_note = if details.activity.is_down { " (down)" } else { "" };
     let stats = details.traffic.as_ref().map(|traffic| traffic.stats);

@@ -15,13 +15,11 @@ mod status;
 
 use std::time::Duration;
 
-use anyhow::{Result, bail, ensure};
+use anyhow::{Result, bail};
 use clap::{Args, Subcommand};
 use tokio::time::timeout;
 use tricord_cli::client;
 use tricord_metadata_client::{ClusterHandle, Dialer, TcpDialer};
-use tricord_routing::STORE_FORMAT_LEVEL;
-use tricord_wire::ErrorKind;
 use tricord_wire::proto::metadata as pb;
 
 use crate::cli::backup;
@@ -81,10 +79,7 @@ pub(crate) async fn run(command: ClusterCommand, settings: &Settings) -> Result<
         ClusterCommand::Certificates(arguments) => certificates::run(&arguments),
         ClusterCommand::Init(arguments) => init::run(&cluster, settings, addresses, &arguments).await,
         ClusterCommand::Status(arguments) => status::run(&cluster, &addresses, &arguments).await,
-        ClusterCommand::Set(arguments) => {
-            ensure_leader_upgraded(&cluster).await?;
-            set::run(&cluster, &arguments).await
-        }
+        ClusterCommand::Set(arguments) => set::run(&cluster, &arguments).await,
         ClusterCommand::Backup(arguments) => backup::create::run(&cluster, &arguments).await,
         ClusterCommand::Backups(arguments) => backup::list::run(&arguments).await,
         ClusterCommand::Restore(arguments) => backup::restore::run(&cluster, &arguments).await,
@@ -119,15 +114,13 @@ pub(crate) async fn connect(settings: &Settings) -> Result<ClusterHandle> {
 /// Returns why a member does not respond, or `None` if it does.
 async fn find_unreachable_reason(address: &str) -> Result<Option<String>> {
     let member = TcpDialer.metadata(address)?;
-    // A member responds to this request in any state. An older version rejects it as invalid, which also
-    // shows that it is reachable.
+    // A member responds to this request in any state.
     let probe = async {
         rpc_secret::discover(&[address.to_owned()]).await;
         member.raft(identity_request()).await
     };
     Ok(match timeout(CONNECT_TIMEOUT, probe).await {
-        Ok(Err(error)) if error.kind != ErrorKind::Invalid => Some(error.to_string()),
-        Ok(_) => None,
+        Ok(result) => result.err().map(|error| error.to_string()),
         Err(_) => Some(format!("timed out after {} s", CONNECT_TIMEOUT.as_secs())),
     })
 }
@@ -146,27 +139,6 @@ async fn ensure_metadata_reachable(addresses: &[String]) -> Result<()> {
         "no metadata member is reachable ({reasons}); set --metadata HOST:PORT,… to the members' \
          --rpc-listen addresses, and --rpc-tls to a file with an admin certificate if they use mutual TLS"
     )
-}
-
-/// Fails if the metadata leader predates format level 6. Such a leader lacks the newer RPCs, which a command would
-/// retry until its timeout. Other failures are left to the command.
-pub(crate) async fn ensure_leader_upgraded(cluster: &ClusterHandle) -> Result<()> {
-    let Ok(status) = cluster.status(CONNECT_TIMEOUT).await else { return Ok(()) };
-    let Some(leader) = status.members.iter().find(|member| member.member == status.leader) else {
-        return Ok(());
-    };
-
-    let client = TcpDialer.metadata(&leader.rpc)?;
-    if let Ok(Ok(identity)) = timeout(CONNECT_TIMEOUT, client.raft(identity_request())).await {
-        ensure!(
-            identity.format_level >= STORE_FORMAT_LEVEL,
-            "this operation requires all metadata members and data nodes to be upgraded: metadata member {} ({}) \
-             runs an older version",
-            leader.member,
-            leader.rpc
-        );
-    }
-    Ok(())
 }
 
 fn identity_request() -> pb::RaftRequest {

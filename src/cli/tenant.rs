@@ -9,7 +9,7 @@ use anyhow::Result;
 use clap::{Args, Subcommand};
 
 pub(super) use self::overrides::check_overrides;
-use crate::cli::cluster::{connect, ensure_leader_upgraded, limits};
+use crate::cli::cluster::{connect, limits};
 use crate::config::Settings;
 
 /// Shows tenant usage, manages limits and tokens, and deletes tenants
@@ -42,9 +42,6 @@ pub(crate) async fn run(command: TenantCommand, settings: &Settings) -> Result<(
         TenantCommand::Tokens(arguments) => tokens::list(&cluster, &arguments).await,
         TenantCommand::Token(arguments) => tokens::create(&cluster, &arguments).await,
         TenantCommand::Revoke(arguments) => tokens::revoke(&cluster, &arguments).await,
-        TenantCommand::Delete(arguments) => {
-            ensure_leader_upgraded(&cluster).await?;
-            delete::run(&cluster, &arguments).await
-        }
+        TenantCommand::Delete(arguments) => delete::run(&cluster, &arguments).await,
     }
 }

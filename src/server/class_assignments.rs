@@ -14,7 +14,7 @@ use super::json_file;
 use crate::config::Settings;
 
 const FILE_NAME: &str = "TENANT_CLASSES";
-/// The grace periods have their own file, because 0.2.0 rewrites [`FILE_NAME`] before it rejects a newer data directory.
+/// The file with the replaced assignments and their grace periods.
 const PREVIOUS_FILE_NAME: &str = "PREVIOUS_TENANT_CLASSES";
 
 /// A retention class. Its period is stored because a later start may also omit the definition of the class.

@@ -7,7 +7,6 @@ use anyhow::{Context, Result};
 use tricord_metadata_client::{ClusterHandle, ObjectCollection, StoredRetention};
 use tricord_model::Tenant;
 use tricord_proxy::Proxy;
-use tricord_routing::STORE_FORMAT_LEVEL;
 
 use super::json_file;
 use super::process::ProcessContext;
@@ -79,11 +78,6 @@ async fn write_and_follow(
     let mut maps = cluster.subscribe();
 
     maps.wait_for(|map| map.shard_count() > 0).await?;
-    if cluster.map().format_level < STORE_FORMAT_LEVEL {
-        settings.set_stored_retention(0);
-    }
-
-    maps.wait_for(|map| map.format_level >= STORE_FORMAT_LEVEL).await?;
     if let Some(retention) = *unwritten {
         retention.write(cluster).await?;
         *unwritten = None;

@@ -113,15 +113,6 @@ pub(crate) async fn run(cluster: &ClusterHandle, arguments: &LimitsArguments) ->
                 clear,
             };
             let limits = cluster.set_limits(request, timeout).await?.limits;
-            let stored = convert::limits_from_proto(&limits.unwrap_or_default());
-            let mut expected = stored.clone();
-            expected.overlay(&requested);
-            if expected != stored {
-                bail!(
-                    "the metadata group runs an older version that does not support all of these \
-                     limits; upgrade its members first"
-                );
-            }
             vec![pb::TenantLimits { tenant: tenant.clone(), limits }]
         }
         _ => cluster.status(timeout).await?.map.unwrap_or_default().limits,

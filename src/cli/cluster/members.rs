@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use clap::Args;
 use tricord_cli::table;
 use tricord_metadata_client::ClusterHandle;
@@ -50,10 +50,6 @@ pub(super) async fn join(cluster: &ClusterHandle, arguments: &JoinArguments) -> 
     let JoinArguments { address, timeout_arguments } = arguments;
     let request = pb::ChangeMemberRequest { rpc: address.clone(), ..Default::default() };
     let members = add_member(cluster, timeout_arguments.timeout, request).await?;
-    ensure!(
-        is_voter(&members, address, None),
-        "{address} did not become a voting member; run the command again"
-    );
     table::print(&format!("{address} joined the metadata group\n\n{}", render(&members)))
 }
 
@@ -70,24 +66,11 @@ pub(super) async fn replace(cluster: &ClusterHandle, arguments: &ReplaceArgument
         (arguments.member, &arguments.address, arguments.timeout_arguments.timeout);
     let request = pb::ChangeMemberRequest { rpc: address.clone(), member, remove: false };
     let mut members = add_member(cluster, timeout, request).await?;
-    // A leader that runs an older version cannot replace members, only add them. If a member already has this
-    // address, that leader reports success without changing anything.
-    if !is_voter(&members, address, Some(member)) {
-        bail!(
-            "no member was replaced: the metadata leader runs an older version that cannot reuse the \
-             address of an existing member; upgrade all members first, or give the new member a \
-             different address"
-        );
-    }
+    // The leader removes the old member only if it was a voter.
     if members.iter().any(|status| status.member == member) {
         members = remove_member(cluster, timeout, member).await?;
     }
     table::print(&format!("{address} replaced member {member}\n\n{}", render(&members)))
-}
-
-/// Returns whether a member other than `replaced` is a voter at `address`.
-fn is_voter(members: &[pb::MemberStatus], address: &str, replaced: Option<u64>) -> bool {
-    members.iter().any(|status| status.rpc == address && status.voter && Some(status.member) != replaced)
 }
 
 async fn add_member(
@@ -102,7 +85,11 @@ async fn add_member(
              directory and advertises this address"
         )
     };
-    cluster.change_member(request, timeout).await.with_context(error_context)
+    let members = cluster.change_member(request, timeout).await.with_context(error_context)?;
+
+    let is_voter = members.iter().any(|status| status.rpc == address && status.voter);
+    ensure!(is_voter, "{address} did not become a voting member; run the command again");
+    Ok(members)
 }
 
 async fn remove_member(
@@ -127,11 +114,7 @@ pub(super) fn render(members: &[pb::MemberStatus]) -> String {
 /// Describes how many more failures the group can tolerate and which voters are unreachable.
 pub(super) fn summary(members: &[pb::MemberStatus]) -> String {
     let voters: Vec<_> = members.iter().filter(|member| member.voter).collect();
-    // Older versions do not report when each member last responded.
-    let reports_contact_age = members.iter().any(|member| member.heard_age_ms.is_some());
-    let is_unreachable = |age_ms: Option<u64>| {
-        reports_contact_age && age_ms.is_none_or(|age_ms| age_ms > UNREACHABLE_AFTER_MS)
-    };
+    let is_unreachable = |age_ms: Option<u64>| age_ms.is_none_or(|age_ms| age_ms > UNREACHABLE_AFTER_MS);
     let unreachable: Vec<_> = voters.iter().filter(|member| is_unreachable(member.heard_age_ms)).collect();
     let tolerated_failures = (voters.len().saturating_sub(1) / 2).saturating_sub(unreachable.len());
     let mut text = match (voters.len(), tolerated_failures) {

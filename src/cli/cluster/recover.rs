@@ -10,7 +10,6 @@ use clap::Args;
 use prost::Message;
 use tricord_cli::table;
 use tricord_metadata_client::{ClusterHandle, Dialer, NodeReports, TcpDialer, convert, discover_nodes};
-use tricord_routing::STORE_FORMAT_LEVEL;
 use tricord_wire::proto::datanode::{ReadMirrorRequest, ReadMirrorResponse};
 use tricord_wire::proto::metadata as pb;
 
@@ -72,9 +71,8 @@ pub(super) async fn run(
     } else {
         node_reports.check_recoverable()?;
     }
-    let has_mirrors = node_reports.map.format_level >= STORE_FORMAT_LEVEL;
     ensure!(
-        !has_mirrors || identities.iter().all(|member| member.format_level >= STORE_FORMAT_LEVEL),
+        identities.iter().all(|member| member.format_level >= node_reports.map.format_level),
         "a new metadata member runs an older version than the cluster; upgrade it"
     );
 
@@ -99,14 +97,8 @@ pub(super) async fn run(
     if !is_group_formed {
         node_reports = form_group(cluster, members.clone(), nodes, timeout).await?;
     }
-    if has_mirrors {
-        let imported = import_mirrors(&members, &node_reports).await;
-        imported.context("the recovery has not finished; run the command again to resume it")?;
-    } else {
-        table::print(
-            "rule groups and silences were not recovered, because the cluster was not fully upgraded\n",
-        )?;
-    }
+    let imported = import_mirrors(&members, &node_reports).await;
+    imported.context("the recovery has not finished; run the command again to resume it")?;
 
     let status = cluster.status(timeout).await?;
     table::print(&format!(
@@ -205,10 +197,8 @@ async fn read_mirror(address: &str, id: Option<u64>) -> Result<ReadMirrorRespons
 /// Returns the identity of the member at `address`. The member must have an empty data directory, or belong to
 /// an unused cluster or an unfinished recovery.
 async fn check_member(address: &str) -> Result<pb::RaftResponse> {
-    let identity_request = pb::RaftRequest { kind: pb::raft_request::Kind::Who.into(), ..Default::default() };
-    let result =
-        tokio::time::timeout(super::CONNECT_TIMEOUT, TcpDialer.metadata(address)?.raft(identity_request))
-            .await;
+    let member = TcpDialer.metadata(address)?;
+    let result = tokio::time::timeout(super::CONNECT_TIMEOUT, member.raft(super::identity_request())).await;
     let identity = result.with_context(|| format!("metadata member at {address} is unreachable"))?;
     let identity = identity.with_context(|| format!("{address} cannot be a member of the new group"))?;
     if identity.born && !identity.unused && !identity.awaits_import {

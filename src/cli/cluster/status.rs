@@ -110,7 +110,7 @@ fn render_members(view: &ClusterView) -> String {
     table::render(&["metadata", "rpc", "kind", ""], &rows.collect::<Vec<_>>())
 }
 
-/// Renders the processes that store no shards. A leader with an older version does not report them.
+/// Renders the processes that store no shards.
 fn render_processes(view: &ClusterView) -> String {
     let row = |process: &ProcessView| {
         let heartbeat_age = format!("{:.1}s", process.heartbeat_age_ms as f64 / 1e3);

@@ -87,10 +87,6 @@ pub(super) async fn create(cluster: &ClusterHandle, arguments: &CreateTokenArgum
     let stored =
         cluster.set_credential(request, arguments.timeout_arguments.timeout).await?.unwrap_or_default();
     let (name, credential) = convert::credential_from_proto(stored);
-    // An older leader ignores the origins and adds the secret to an existing token. It must not be published.
-    if !arguments.origins.is_empty() && credential.origins.is_empty() {
-        bail!("the metadata group does not support browser tokens; upgrade all of its members");
-    }
     if arguments.json {
         let value = json!({
             "name": name, "token": token, "tenants": credential.tenants, "rights": credential.rights, "secrets": credential.secrets.len(),
