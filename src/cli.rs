@@ -1,5 +1,6 @@
 //! The command line: argument parsing, dispatch, and one module for each command that needs the server's
-//! settings or data directory. The other commands are in [`tricord_cli`]. [`flags`] adds a flag for each setting.
+//! settings or data directory. The other commands are in [`tricord_cli`]. Each command declares all of its
+//! arguments in its module, with the shared groups of [`flags`].
 
 mod backup;
 mod check;
@@ -14,7 +15,9 @@ mod generate;
 mod help;
 mod local_cluster;
 mod os;
+mod print_config;
 mod prometheus_flags;
+mod roles;
 mod tenant;
 
 use std::process::ExitCode;
@@ -22,17 +25,18 @@ use std::time::Duration;
 
 use anyhow::{Context, Result};
 use clap::error::ErrorKind;
-use clap::{Args, CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use tricord_cli::{
     agents, changes, import, incidents, init_command_logging, inspect, investigate, logs, mcp, on_call,
-    parse_duration, query, relabel, rules, services, shutdown_on_signals, slo, sql, stderr, table, traces,
+    query, relabel, rules, services, shutdown_on_signals, slo, sql, stderr, traces,
 };
 use tricord_telemetry::LogFormat;
 
+use self::flags::ParentArguments;
+use self::roles::RoleCommand;
 use crate::build_info;
-use crate::config::{CliOverrides, settings, web_config};
-use crate::server::process::ProcessContext;
-use crate::server::{self, ProcessRole, rpc_secret};
+use crate::config::{CliOverrides, Settings, settings, web_config};
+use crate::server::rpc_secret;
 
 /// The stack size of the runtime's threads. Without optimization, a query at the depth limit needs more than the
 /// default of 2 MiB. Only the pages that a thread touches use memory.
@@ -75,6 +79,8 @@ Write a sample to the default single process and query it:
 /// Grafana
 #[derive(Debug, Parser)]
 #[command(name = "tricord", after_help = EXAMPLES, disable_help_subcommand = true, max_term_width = 120)]
+// A later flag overrides an earlier one, so that scripts can append to a command line. Subcommands inherit this.
+#[command(args_override_self = true)]
 pub(crate) struct Cli {
     /// The subcommand. If absent, all roles run in one process.
     #[command(subcommand)]
@@ -84,16 +90,8 @@ pub(crate) struct Cli {
 /// The subcommands of `tricord`.
 #[derive(Debug, Subcommand)]
 pub(crate) enum CliCommand {
-    /// Runs all roles in one process (the default)
-    All(ParentArguments),
-    /// Runs a stateless ingester, which accepts writes and forwards them to the data nodes
-    Ingester(ParentArguments),
-    /// Runs a data node, which stores shards and executes query fragments
-    Querier(ParentArguments),
-    /// Runs a stateless query proxy, which plans queries and merges the results from the data nodes
-    Proxy(ParentArguments),
-    /// Runs a member of the metadata group, which tracks the data nodes and the shard map
-    Metadata(ParentArguments),
+    #[command(flatten)]
+    Role(RoleCommand),
     Demo(demo::DemoArguments),
     LocalCluster(local_cluster::LocalClusterArguments),
     Cluster(cluster::ClusterArguments),
@@ -120,29 +118,19 @@ pub(crate) enum CliCommand {
     Import(Box<import::ImportArguments>),
     #[command(hide = true)]
     Generate(generate::GenerateArguments),
-    /// Prints the effective settings as YAML
-    Config {
-        /// Print the configuration reference as Markdown instead
-        #[arg(long, hide = true)]
-        page: bool,
-    },
+    Config(print_config::ConfigArguments),
 }
 
-// Set by `local-cluster` so that its child processes exit with it, even if it is killed. Not a doc comment:
-// that would become the help of the commands.
-#[derive(Clone, Copy, Debug, Default, Args)]
-pub(crate) struct ParentArguments {
-    #[arg(long = "parent-pid", hide = true)]
-    pub(crate) pid: Option<i32>,
-}
-
-// Shared by the `cluster` and `tenant` commands. Not a doc comment: that would become the help of the
-// commands.
-#[derive(Clone, Copy, Debug, Args)]
-pub(crate) struct TimeoutArguments {
-    /// Timeout for requests to the metadata group
-    #[arg(long, value_name = "DURATION", default_value = "30s", value_parser = parse_duration)]
-    pub(crate) timeout: Duration,
+impl CliCommand {
+    /// Returns whether the command only logs warnings. The others set up their own logging, or need none.
+    fn uses_command_logging(&self) -> bool {
+        match self {
+            Self::Role(_) | Self::Demo(_) | Self::LocalCluster(_) | Self::Config(_) | Self::Rules(_) => false,
+            Self::CheckLogRules(_) | Self::CheckWebConfig(_) | Self::Generate(_) => false,
+            Self::Check(arguments) => arguments.is_config_file(),
+            _ => true,
+        }
+    }
 }
 
 /// Parses the command line of the process, runs the command and returns its exit code. `commit` is the Git
@@ -199,115 +187,22 @@ fn run_blocking(cli: Cli, overrides: &CliOverrides) -> Result<ExitCode> {
         .enable_all()
         .build()
         .context("cannot start the async runtime")?;
+    let command = cli.command.unwrap_or(CliCommand::Role(RoleCommand::All(ParentArguments::default())));
+    let result = runtime.block_on(dispatch(command, overrides));
+
     // Blocking tasks that outlive the shutdown, such as the scan of a canceled query, must not keep the
     // process alive.
-    let result = runtime
-        .block_on(dispatch(cli.command.unwrap_or(CliCommand::All(ParentArguments::default())), overrides));
     runtime.shutdown_timeout(Duration::from_secs(5));
     result
 }
 
 async fn dispatch(command: CliCommand, overrides: &CliOverrides) -> Result<ExitCode> {
+    if command.uses_command_logging() {
+        init_command_logging()?;
+    }
+
     match command {
-        CliCommand::Check(arguments) if arguments.is_config_file() => {
-            init_command_logging()?;
-            check::check_config_file(&arguments)?;
-        }
-        CliCommand::Check(arguments) => return Ok(check::run(&arguments).await),
-        CliCommand::CheckLogRules(arguments) => check_log_rules::run(&arguments)?,
-        CliCommand::CheckScrapeConfig(arguments) => {
-            init_command_logging()?;
-            check_scrape_config::run(&arguments)?;
-        }
-        CliCommand::CheckWebConfig(arguments) => check_web_config::run(&arguments)?,
-        CliCommand::Rules(arguments) => return rules::run(&arguments, overrides).await,
-        CliCommand::Generate(arguments) => generate::run(&arguments)?,
-        CliCommand::Query(arguments) => {
-            init_command_logging()?;
-            query::run(&arguments, overrides).await?;
-        }
-        CliCommand::Sql(arguments) => {
-            init_command_logging()?;
-            sql::run(&arguments, overrides).await?;
-        }
-        CliCommand::Logs(arguments) => {
-            init_command_logging()?;
-            logs::run(&arguments, overrides, shutdown_on_signals()?).await?;
-        }
-        CliCommand::Services(arguments) => {
-            init_command_logging()?;
-            services::run(&arguments, overrides).await?;
-        }
-        CliCommand::Relabel(arguments) => {
-            init_command_logging()?;
-            relabel::run(&arguments, overrides).await?;
-        }
-        CliCommand::Traces(arguments) => {
-            init_command_logging()?;
-            return traces::run(&arguments, overrides).await;
-        }
-        CliCommand::Inspect(arguments) => {
-            init_command_logging()?;
-            inspect::run(&arguments, overrides).await?;
-        }
-        CliCommand::Incidents(arguments) => {
-            init_command_logging()?;
-            incidents::run(&arguments, overrides).await?;
-        }
-        CliCommand::Slo(arguments) => {
-            init_command_logging()?;
-            slo::run(&arguments, overrides).await?;
-        }
-        CliCommand::Investigate(arguments) => {
-            init_command_logging()?;
-            investigate::run(&arguments, overrides).await?;
-        }
-        CliCommand::Changes(arguments) => {
-            init_command_logging()?;
-            return changes::run(&arguments, overrides).await;
-        }
-        CliCommand::Agents(arguments) => {
-            init_command_logging()?;
-            agents::run(&arguments, overrides).await?;
-        }
-        CliCommand::OnCall(arguments) => {
-            init_command_logging()?;
-            on_call::run(&arguments, overrides).await?;
-        }
-        CliCommand::Import(arguments) => {
-            init_command_logging()?;
-            return import::run(&arguments, overrides, shutdown_on_signals()?).await;
-        }
-        CliCommand::Mcp(arguments) => {
-            init_command_logging()?;
-            mcp::run(&arguments, overrides).await?;
-        }
-        CliCommand::Config { page: true } => table::print(&settings::reference_doc())?,
-        CliCommand::Config { page: false } => {
-            let mut settings = overrides.load_settings()?;
-            tricord_telemetry::init_logging(settings.log_format, &settings.log, None)?;
-            warn_about_unknown_variables();
-            if settings.redact_passwords() {
-                tracing::warn!(
-                    "passwords in URLs are redacted; restore them before you use this output as a settings file"
-                );
-            }
-            table::print(&settings.to_yaml()?)?;
-        }
-        CliCommand::Cluster(arguments) => {
-            init_command_logging()?;
-            let settings = overrides.load_settings()?;
-            web_config::load_rpc_tls(&settings.rpc_tls)?;
-            rpc_secret::load(&settings)?;
-            cluster::run(arguments.command, &settings).await?;
-        }
-        CliCommand::Tenant(arguments) => {
-            init_command_logging()?;
-            let settings = overrides.load_settings()?;
-            web_config::load_rpc_tls(&settings.rpc_tls)?;
-            rpc_secret::load(&settings)?;
-            tenant::run(arguments.command, &settings).await?;
-        }
+        CliCommand::Role(command) => roles::run(command, overrides).await?,
         CliCommand::Demo(arguments) => {
             os::prepare_server(arguments.parent.pid)?;
             demo::run(&arguments, overrides, shutdown_on_signals()?).await?;
@@ -317,37 +212,43 @@ async fn dispatch(command: CliCommand, overrides: &CliOverrides) -> Result<ExitC
             tricord_telemetry::init_logging(LogFormat::Text, "info", None)?;
             local_cluster::run(&arguments, shutdown_on_signals()?).await?;
         }
-        CliCommand::All(parent) => run_role(ProcessRole::All, parent, overrides).await?,
-        CliCommand::Ingester(parent) => run_role(ProcessRole::Ingester, parent, overrides).await?,
-        CliCommand::Querier(parent) => run_role(ProcessRole::Querier, parent, overrides).await?,
-        CliCommand::Proxy(parent) => run_role(ProcessRole::Proxy, parent, overrides).await?,
-        CliCommand::Metadata(parent) => run_role(ProcessRole::Metadata, parent, overrides).await?,
+        CliCommand::Cluster(arguments) => cluster::run(arguments.command, &prepare_rpc(overrides)?).await?,
+        CliCommand::Tenant(arguments) => tenant::run(arguments.command, &prepare_rpc(overrides)?).await?,
+        CliCommand::Query(arguments) => query::run(&arguments, overrides).await?,
+        CliCommand::Sql(arguments) => sql::run(&arguments, overrides).await?,
+        CliCommand::Logs(arguments) => logs::run(&arguments, overrides, shutdown_on_signals()?).await?,
+        CliCommand::Services(arguments) => services::run(&arguments, overrides).await?,
+        CliCommand::Inspect(arguments) => inspect::run(&arguments, overrides).await?,
+        CliCommand::Incidents(arguments) => incidents::run(&arguments, overrides).await?,
+        CliCommand::Slo(arguments) => slo::run(&arguments, overrides).await?,
+        CliCommand::Investigate(arguments) => investigate::run(&arguments, overrides).await?,
+        CliCommand::Changes(arguments) => return changes::run(&arguments, overrides).await,
+        CliCommand::Agents(arguments) => agents::run(&arguments, overrides).await?,
+        CliCommand::OnCall(arguments) => on_call::run(&arguments, overrides).await?,
+        CliCommand::Mcp(arguments) => mcp::run(&arguments, overrides).await?,
+        CliCommand::Check(arguments) if arguments.is_config_file() => check::check_config_file(&arguments)?,
+        CliCommand::Check(arguments) => return Ok(check::run(&arguments).await),
+        CliCommand::CheckLogRules(arguments) => check_log_rules::run(&arguments)?,
+        CliCommand::CheckScrapeConfig(arguments) => check_scrape_config::run(&arguments)?,
+        CliCommand::CheckWebConfig(arguments) => check_web_config::run(&arguments)?,
+        CliCommand::Rules(arguments) => return rules::run(&arguments, overrides).await,
+        CliCommand::Relabel(arguments) => relabel::run(&arguments, overrides).await?,
+        CliCommand::Traces(arguments) => return traces::run(&arguments, overrides).await,
+        CliCommand::Import(arguments) => {
+            return import::run(&arguments, overrides, shutdown_on_signals()?).await;
+        }
+        CliCommand::Generate(arguments) => generate::run(&arguments)?,
+        CliCommand::Config(arguments) => print_config::run(&arguments, overrides)?,
     }
     Ok(ExitCode::SUCCESS)
 }
 
-async fn run_role(role: ProcessRole, parent: ParentArguments, overrides: &CliOverrides) -> Result<()> {
-    os::prepare_server(parent.pid)?;
+/// Loads the credentials for RPCs, and returns the settings.
+fn prepare_rpc(overrides: &CliOverrides) -> Result<Settings> {
     let settings = overrides.load_settings()?;
-    if overrides.can_reload() {
-        os::configure_allocator(settings.memory_limit.bytes())?;
-    }
-    let process = ProcessContext::new(settings);
-    let settings = &process.settings;
-    let telemetry_buffers = settings.own_telemetry.then(|| process.telemetry_buffers.clone());
-    tricord_telemetry::init_logging(settings.log_format, &settings.log, telemetry_buffers)?;
-    warn_about_unknown_variables();
-    let shutdown = shutdown_on_signals()?;
-
-    // After a restart in place, a pipe would read as an empty configuration, which may disable authentication.
-    let security_files =
-        [&settings.web_config, &settings.access, &settings.rpc_tls, &settings.rpc_secret_file];
-    let can_restart = overrides.can_reload()
-        && security_files.iter().all(|path| path.as_os_str().is_empty() || path.is_file());
-    if role.is_stateful() && can_restart {
-        return disk_recovery::run_server(role, process, shutdown).await;
-    }
-    server::run(role, process, shutdown).await
+    web_config::load_rpc_tls(&settings.rpc_tls)?;
+    rpc_secret::load(&settings)?;
+    Ok(settings)
 }
 
 fn warn_about_unknown_variables() {
@@ -367,5 +268,9 @@ pub(crate) fn command() -> clap::Command {
 
 /// Like [`command`], but can only parse the command lines that start with `first_argument`.
 pub(crate) fn command_for(first_argument: Option<&str>) -> clap::Command {
-    flags::add_flags(Cli::command().version(build_info::version_with_commit()), first_argument)
+    let root = Cli::command().version(build_info::version_with_commit());
+
+    // Deferring the flags of the root would not skip them.
+    let is_subcommand = first_argument.is_some_and(|name| root.find_subcommand(name).is_some());
+    if is_subcommand { root } else { flags::with_all_settings(root) }
 }

@@ -14,8 +14,8 @@ use tricord_api::client::{
 };
 use tricord_api::routes::ingestion;
 
-use crate::ServerConfig;
 use crate::table::{self, escape_control_chars};
+use crate::{ServerConfig, config_flag};
 
 /// The server URL if neither `--url` nor `--config` is set.
 const DEFAULT_URL: &str = "http://127.0.0.1:7300";
@@ -23,6 +23,7 @@ const MAX_REDIRECTS: usize = 5;
 
 #[expect(missing_docs, reason = "a doc comment would become the help of the commands")]
 #[derive(Debug, Args)]
+#[command(arg = config_flag().help("Settings file of the server, used to find its address if --url is not set"))]
 pub struct ClientOptions {
     /// Server address: HOST:PORT or a URL [default: http://127.0.0.1:7300]
     #[arg(long, env = "TRICORD_URL", hide_env_values = true)]

@@ -29,5 +29,5 @@ pub mod traces;
 mod value_parsers;
 
 pub use process::{init_command_logging, shutdown_on_signals};
-pub use server_config::ServerConfig;
+pub use server_config::{ServerConfig, config_flag};
 pub use value_parsers::{min_size_parser, parse_duration};

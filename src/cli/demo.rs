@@ -12,8 +12,8 @@ mod target;
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
-use clap::Args;
 use clap::builder::{PossibleValuesParser, TypedValueParser};
+use clap::{Arg, Args, Command};
 use tokio::sync::mpsc;
 use tricord_cli::client::ClientOptions;
 use tricord_cli::{init_command_logging, stderr, table};
@@ -22,7 +22,7 @@ use tricord_runtime::{Shutdown, now_ms};
 
 use self::local_server::LocalServer;
 use self::target::{EncodedBatch, Target};
-use crate::cli::ParentArguments;
+use crate::cli::flags::{ParentArguments, setting_flag, setting_flags};
 use crate::config::{CliOverrides, settings};
 
 const LIVE_INTERVAL: Duration = Duration::from_secs(1);
@@ -31,8 +31,12 @@ const LIVE_DELAY_MS: i64 = 1_000;
 /// The number of batches that are generated ahead of the one that is being sent.
 const MAX_QUEUED_BATCHES: usize = 2;
 
+/// The settings that the help lists.
+const LISTED_SETTINGS: [&str; 2] = ["http_listen", "log"];
+
 /// Starts a temporary server with a simulated shop and an incident in progress, and prints the URL of its UI
 #[derive(Debug, Args)]
+#[command(args = setting_flags(&LISTED_SETTINGS), mut_args(adapt_flag), defer(with_hidden_flags))]
 pub(crate) struct DemoArguments {
     /// The incident to simulate
     #[arg(long, value_name = "NAME", default_value = "bad-deployment", value_parser = incident_parser())]
@@ -44,6 +48,25 @@ pub(crate) struct DemoArguments {
     write_url: Option<String>,
     #[command(flatten)]
     pub(crate) parent: ParentArguments,
+}
+
+/// Adapts a flag that other commands share. The demo ignores the environment, so that it never writes to a real
+/// server or its data directory by accident.
+fn adapt_flag(flag: Arg) -> Arg {
+    match flag.get_id().as_str() {
+        "config" => flag.hide(true),
+        "url" => flag.env(None::<&'static str>).help("Send the data to this server instead of starting one"),
+        "http_listen" => {
+            flag.help("HTTP listen address [default: 127.0.0.1:7300, or a free port if that is in use]")
+        }
+        "log" => flag.help("Log level filter [default: warn]"),
+        _ => flag,
+    }
+}
+
+fn with_hidden_flags(command: Command) -> Command {
+    let hidden = settings::all().iter().filter(|setting| !LISTED_SETTINGS.contains(&setting.path.as_str()));
+    command.args(hidden.map(|setting| setting_flag(setting).hide(true)))
 }
 
 fn incident_parser() -> impl TypedValueParser<Value = Incident> {

@@ -102,12 +102,14 @@ fn shared_setting_topic(path: &str) -> &'static str {
 pub(super) fn summarize(root: Command) -> Command {
     let root = root.help_template(SUMMARY_TEMPLATE).mut_args(|flag| summarize_role_flag(flag, "all"));
 
-    root.mut_subcommands(|command| {
+    root.mut_subcommands(|mut command| {
         let role = match command.get_name() {
             "config" => "all".to_owned(),
             name => name.to_owned(),
         };
         if EVERY_ROLE.contains(&role.as_str()) {
+            // Adds the deferred flags.
+            command.build();
             command.mut_args(|flag| summarize_role_flag(flag, &role))
         } else {
             summarize_client(command)

@@ -12,7 +12,7 @@ use tricord_model::ByteSize;
 use tricord_routing::ShardMap;
 
 use super::{REPORTER, ThrottleArguments, deletions, open_location};
-use crate::cli::TimeoutArguments;
+use crate::cli::flags::{ConnectionOptions, setting_flags};
 
 const HELP: &str = "\
 The backup contains every write that was acknowledged before the command started. Each shard is copied from one in-sync \
@@ -56,11 +56,12 @@ pub(crate) struct BackupArguments {
     #[arg(long, value_name = "BYTES", default_value = "8MiB", value_parser = tricord_cli::min_size_parser(ByteSize::kib(64)))]
     part_bytes: ByteSize,
     #[command(flatten)]
-    timeout_arguments: TimeoutArguments,
+    connection: ConnectionOptions,
 }
 
 // The schedule of periodic backups. Not a doc comment: that would become the help of the command.
 #[derive(Clone, Debug, Args)]
+#[command(args = setting_flags(&["web_config", "access"]))]
 pub(crate) struct ScheduleArguments {
     /// Keep running and create a backup at this interval, such as 1d
     #[arg(long, value_name = "DURATION", value_parser = parse_interval, conflicts_with = "data_nodes")]
@@ -97,7 +98,7 @@ pub(crate) async fn run_without_metadata(arguments: &BackupArguments) -> Result<
 /// Waits for the first shard map.
 pub(super) async fn wait_for_map(cluster: &ClusterHandle, arguments: &BackupArguments) -> Result<ShardMap> {
     let is_known = |map: &ShardMap| map.version > 0 && map.shard_count() > 0;
-    let map = cluster.wait_for(arguments.timeout_arguments.timeout, is_known).await;
+    let map = cluster.wait_for(arguments.connection.timeout, is_known).await;
     Ok((*map.context(
         "no shard map is available; check that the cluster was created with `tricord cluster init`",
     )?)
@@ -116,7 +117,7 @@ pub(super) async fn create_from_arguments(
         keep: arguments.keep.map(|keep| keep as usize),
         max_bytes_per_s: arguments.throttle.bytes_per_s(),
         part_bytes: arguments.part_bytes,
-        configuration_timeout: arguments.data_nodes.is_empty().then_some(arguments.timeout_arguments.timeout),
+        configuration_timeout: arguments.data_nodes.is_empty().then_some(arguments.connection.timeout),
     };
     let location = open_location(&arguments.into)?;
     create_backup(cluster, map, deletions::read(cluster).await?, &location, options, reporter).await

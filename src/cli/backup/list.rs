@@ -9,6 +9,7 @@ use tricord_backup::{BackupManifest, StoredFiles, list_backups};
 use tricord_cli::table;
 
 use super::open_location;
+use crate::cli::flags::rpc_flags;
 
 const HELP: &str = "\
 Each backup can be restored independently: pass LOCATION/NAME to `tricord cluster restore --from`, or LOCATION for the \
@@ -20,7 +21,7 @@ Examples:
 
 /// Lists the backups in a directory or in object storage
 #[derive(Debug, Args)]
-#[command(after_help = HELP)]
+#[command(after_help = HELP, args = rpc_flags(&[]))]
 pub(crate) struct ListArguments {
     /// Backup location, as passed to `tricord cluster backup --into`
     #[arg(long = "in", value_name = "LOCATION")]

@@ -14,7 +14,7 @@ use tricord_wire::Resharder;
 use xxhash_rust::xxh3::xxh3_64;
 
 use super::{REPORTER, ThrottleArguments, deletions, open_location};
-use crate::cli::TimeoutArguments;
+use crate::cli::flags::ConnectionOptions;
 
 const HELP: &str = "\
 The cluster must be running and hold no data from clients. Its nodes, replicas and shard count may differ from the \
@@ -57,7 +57,7 @@ pub(crate) struct RestoreArguments {
     #[arg(long, value_name = "DURATION", value_parser = tricord_cli::parse_duration)]
     wait: Option<Duration>,
     #[command(flatten)]
-    timeout_arguments: TimeoutArguments,
+    connection: ConnectionOptions,
 }
 
 /// Runs the command.
@@ -69,7 +69,7 @@ pub(crate) async fn run(cluster: &ClusterHandle, arguments: &RestoreArguments) -
         keep_deleted_data: arguments.keep_deleted_data,
         max_bytes_per_s: arguments.throttle.bytes_per_s(),
         replication_timeout: arguments.wait,
-        timeout: arguments.timeout_arguments.timeout,
+        timeout: arguments.connection.timeout,
     };
     let new_resharder = |map: &ShardMap, backup_shards: u32| -> Result<Box<dyn Resharder>> {
         let parent = arguments.work_dir.clone().unwrap_or_else(std::env::temp_dir);

@@ -6,18 +6,18 @@ use tricord_cli::table;
 use tricord_engine::expiry;
 use tricord_metadata_client::ClusterHandle;
 
-use crate::cli::TimeoutArguments;
+use crate::cli::flags::ConnectionOptions;
 
 /// Deletes the data that a shorter retention or a clock jump has hidden, without waiting for the grace period
 #[derive(Debug, Args)]
 pub(crate) struct ConfirmExpiryArguments {
     #[command(flatten)]
-    timeout_arguments: TimeoutArguments,
+    connection: ConnectionOptions,
 }
 
 /// Sends the confirmation to every primary.
 pub(super) async fn run(cluster: &ClusterHandle, arguments: &ConfirmExpiryArguments) -> Result<()> {
-    let timeout = arguments.timeout_arguments.timeout;
+    let timeout = arguments.connection.timeout;
     cluster.wait_ready(timeout).await?;
     expiry::confirm(cluster, timeout).await?;
 

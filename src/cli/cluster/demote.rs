@@ -8,7 +8,7 @@ use tricord_routing::{NodeInfo, ShardMap};
 use tricord_wire::proto::metadata::DemoteRequest;
 
 use super::node_name::{PreferredNode, find_node};
-use crate::cli::TimeoutArguments;
+use crate::cli::flags::MetadataOptions;
 
 /// Takes a data node out of service without moving its data
 #[derive(Debug, Args)]
@@ -19,12 +19,12 @@ pub(crate) struct DemoteArguments {
     #[arg(long)]
     undo: bool,
     #[command(flatten)]
-    timeout_arguments: TimeoutArguments,
+    connection: MetadataOptions,
 }
 
 /// Runs the command.
 pub(super) async fn run(cluster: &ClusterHandle, arguments: &DemoteArguments) -> Result<()> {
-    let timeout = arguments.timeout_arguments.timeout;
+    let timeout = arguments.connection.timeout;
     let map = cluster.wait_ready(timeout).await?;
     let NodeInfo { id, rpc, .. } = find_node(&map.nodes, &arguments.node, PreferredNode::Live)?;
 

@@ -10,7 +10,7 @@ use tricord_metadata_client::ClusterHandle;
 use tricord_wire::proto::metadata::DrainRequest;
 
 use super::node_name::{PreferredNode, resolve_id};
-use crate::cli::TimeoutArguments;
+use crate::cli::flags::MetadataOptions;
 
 /// Poll interval for the drain's progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -33,13 +33,13 @@ pub(crate) struct DrainArguments {
     #[arg(long)]
     allow_fewer_copies: bool,
     #[command(flatten)]
-    timeout_arguments: TimeoutArguments,
+    connection: MetadataOptions,
 }
 
 /// Runs the command.
 pub(super) async fn run(cluster: &ClusterHandle, arguments: &DrainArguments) -> Result<()> {
     let DrainArguments { undo, allow_fewer_copies, .. } = *arguments;
-    let timeout = arguments.timeout_arguments.timeout;
+    let timeout = arguments.connection.timeout;
     let node = resolve_id(cluster, &arguments.node, PreferredNode::Live, timeout).await?.0;
 
     let request_drain = || cluster.drain(DrainRequest { node, undo, allow_fewer_copies }, timeout);

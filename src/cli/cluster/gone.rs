@@ -9,7 +9,7 @@ use tricord_model::NodeId;
 use tricord_wire::proto::metadata::GoneResponse;
 
 use super::node_name::{PreferredNode, resolve_id};
-use crate::cli::TimeoutArguments;
+use crate::cli::flags::MetadataOptions;
 
 /// Marks an unreachable data node as permanently lost and immediately re-replicates its shards
 #[derive(Debug, Args)]
@@ -17,12 +17,12 @@ pub(crate) struct GoneArguments {
     /// Node ID, pod name, host or RPC address, as shown by `cluster status`
     node: String,
     #[command(flatten)]
-    timeout_arguments: TimeoutArguments,
+    connection: MetadataOptions,
 }
 
 /// Marks the node as lost in the metadata group and prints the effect on its replicas.
 pub(super) async fn run(cluster: &ClusterHandle, arguments: &GoneArguments) -> Result<()> {
-    let timeout = arguments.timeout_arguments.timeout;
+    let timeout = arguments.connection.timeout;
     let node = resolve_id(cluster, &arguments.node, PreferredNode::Dead, timeout).await?;
 
     let response = cluster.mark_gone(node, timeout).await?;

@@ -12,7 +12,7 @@ use tricord_wire::ErrorKind;
 use tricord_wire::proto::metadata as pb;
 
 use super::members;
-use crate::cli::TimeoutArguments;
+use crate::cli::flags::{MetadataOptions, setting_flags};
 use crate::config::Settings;
 
 /// How long to keep waiting for the init response after the cluster is known to exist.
@@ -22,12 +22,13 @@ const CONFLICT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Creates the cluster: the metadata members form a Raft group and generate the cluster ID
 #[derive(Debug, Args)]
+#[command(args = setting_flags(&["replicas", "min_insync", "shards"]))]
 pub(crate) struct InitArguments {
     /// Succeed if the cluster already exists
     #[arg(long)]
     if_absent: bool,
     #[command(flatten)]
-    timeout_arguments: TimeoutArguments,
+    connection: MetadataOptions,
     /// Print JSON
     #[arg(long)]
     json: bool,
@@ -48,7 +49,7 @@ pub(super) async fn run(
         min_insync: settings.min_insync.unwrap_or(replicas.min(2)),
         recover: None,
     };
-    let request_timeout = arguments.timeout_arguments.timeout;
+    let request_timeout = arguments.connection.timeout;
     let outcome = match arguments.if_absent {
         true => create_if_absent(cluster, request, request_timeout).await,
         false => cluster

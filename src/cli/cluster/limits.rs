@@ -9,7 +9,7 @@ use tricord_metadata_client::{ClusterHandle, convert};
 use tricord_model::{ByteSize, HumanDuration, LimitOverrides};
 use tricord_wire::proto::metadata as pb;
 
-use crate::cli::TimeoutArguments;
+use crate::cli::flags::ConnectionOptions;
 
 const HELP: &str = "\
 Ingesters apply changes within about a second, and keep them while the metadata group is unavailable. Limits without an \
@@ -69,7 +69,7 @@ pub(crate) struct LimitsArguments {
     #[arg(long, requires = "tenant")]
     clear: bool,
     #[command(flatten)]
-    timeout_arguments: TimeoutArguments,
+    connection: ConnectionOptions,
     /// Print JSON
     #[arg(long)]
     json: bool,
@@ -98,7 +98,7 @@ impl LimitsArguments {
 /// Applies the requested changes, if any, and prints the overrides of one tenant or all tenants.
 pub(crate) async fn run(cluster: &ClusterHandle, arguments: &LimitsArguments) -> Result<()> {
     let (requested, tenant, clear) = (arguments.to_overrides(), arguments.tenant.as_ref(), arguments.clear);
-    let timeout = arguments.timeout_arguments.timeout;
+    let timeout = arguments.connection.timeout;
     if clear && !requested.is_empty() {
         bail!(
             "--clear cannot be combined with limit values; run --clear first to remove the other \

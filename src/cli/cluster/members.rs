@@ -8,7 +8,7 @@ use tricord_cli::table;
 use tricord_metadata_client::ClusterHandle;
 use tricord_wire::proto::metadata as pb;
 
-use crate::cli::TimeoutArguments;
+use crate::cli::flags::MetadataOptions;
 
 /// A member counts as unreachable if the leader has had no response from it for this many milliseconds. The
 /// leader sends several heartbeats per second.
@@ -21,7 +21,7 @@ pub(crate) struct JoinArguments {
     #[arg(value_name = "HOST:PORT")]
     address: String,
     #[command(flatten)]
-    timeout_arguments: TimeoutArguments,
+    connection: MetadataOptions,
 }
 
 /// Removes a member from the metadata group
@@ -30,7 +30,7 @@ pub(crate) struct RemoveArguments {
     /// ID of the member to remove, as shown by `cluster status`
     member: u64,
     #[command(flatten)]
-    timeout_arguments: TimeoutArguments,
+    connection: MetadataOptions,
 }
 
 /// Replaces a metadata member, which may be lost, with a new member
@@ -42,28 +42,27 @@ pub(crate) struct ReplaceArguments {
     #[arg(value_name = "HOST:PORT")]
     address: String,
     #[command(flatten)]
-    timeout_arguments: TimeoutArguments,
+    connection: MetadataOptions,
 }
 
 /// Adds a member. The process must run `tricord metadata` with an empty data directory.
 pub(super) async fn join(cluster: &ClusterHandle, arguments: &JoinArguments) -> Result<()> {
-    let JoinArguments { address, timeout_arguments } = arguments;
+    let JoinArguments { address, connection } = arguments;
     let request = pb::ChangeMemberRequest { rpc: address.clone(), ..Default::default() };
-    let members = add_member(cluster, timeout_arguments.timeout, request).await?;
+    let members = add_member(cluster, connection.timeout, request).await?;
     table::print(&format!("{address} joined the metadata group\n\n{}", render(&members)))
 }
 
 /// Removes a member, whose process can then be shut down.
 pub(super) async fn remove(cluster: &ClusterHandle, arguments: &RemoveArguments) -> Result<()> {
-    let RemoveArguments { member, timeout_arguments } = *arguments;
-    let members = remove_member(cluster, timeout_arguments.timeout, member).await?;
+    let RemoveArguments { member, connection } = *arguments;
+    let members = remove_member(cluster, connection.timeout, member).await?;
     table::print(&format!("member {member} was removed\n\n{}", render(&members)))
 }
 
 /// Replaces a member, which may be lost. The new member may reuse the old member's address.
 pub(super) async fn replace(cluster: &ClusterHandle, arguments: &ReplaceArguments) -> Result<()> {
-    let (member, address, timeout) =
-        (arguments.member, &arguments.address, arguments.timeout_arguments.timeout);
+    let (member, address, timeout) = (arguments.member, &arguments.address, arguments.connection.timeout);
     let request = pb::ChangeMemberRequest { rpc: address.clone(), member, remove: false };
     let mut members = add_member(cluster, timeout, request).await?;
     // The leader removes the old member only if it was a voter.

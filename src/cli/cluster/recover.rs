@@ -14,7 +14,7 @@ use tricord_wire::proto::datanode::{ReadMirrorRequest, ReadMirrorResponse};
 use tricord_wire::proto::metadata as pb;
 
 use super::members;
-use crate::cli::TimeoutArguments;
+use crate::cli::flags::MetadataOptions;
 
 const HELP: &str = "\
 Use this command if so many metadata members have lost their disks that the group cannot regain a quorum. The data nodes \
@@ -41,7 +41,7 @@ pub(crate) struct RecoverArguments {
     #[arg(long, value_name = "CLUSTER")]
     confirm: Option<String>,
     #[command(flatten)]
-    timeout_arguments: TimeoutArguments,
+    connection: MetadataOptions,
 }
 
 /// Minimum time allowed for the new members to elect their first leader.
@@ -56,7 +56,7 @@ pub(super) async fn run(
     arguments: &RecoverArguments,
 ) -> Result<()> {
     let nodes = &arguments.data_nodes;
-    let timeout = arguments.timeout_arguments.timeout;
+    let timeout = arguments.connection.timeout;
 
     let mut identities = Vec::new();
     for member in &members {

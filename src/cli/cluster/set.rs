@@ -9,7 +9,7 @@ use tricord_cluster_status::{ClusterView, HealthLevel, ShardState, ShardView, fo
 use tricord_metadata_client::ClusterHandle;
 use tricord_wire::proto::metadata::{SetReplicationRequest, SetReplicationResponse};
 
-use crate::cli::TimeoutArguments;
+use crate::cli::flags::ConnectionOptions;
 
 /// Poll interval for the progress.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -35,12 +35,12 @@ pub(crate) struct SetArguments {
     #[arg(long, value_name = "DURATION", value_parser = tricord_cli::parse_duration, conflicts_with = "no_wait")]
     wait: Option<Duration>,
     #[command(flatten)]
-    timeout_arguments: TimeoutArguments,
+    connection: ConnectionOptions,
 }
 
 /// Runs the command.
 pub(super) async fn run(cluster: &ClusterHandle, arguments: &SetArguments) -> Result<()> {
-    let timeout = arguments.timeout_arguments.timeout;
+    let timeout = arguments.connection.timeout;
     let request = SetReplicationRequest {
         replicas: arguments.new_replicas,
         min_insync: arguments.new_min_insync,

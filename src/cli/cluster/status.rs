@@ -10,7 +10,7 @@ use tricord_cli::table;
 use tricord_cluster_status::{ClusterView, HealthLevel, NodeView, ProcessView, ShardState};
 use tricord_metadata_client::ClusterHandle;
 
-use crate::cli::TimeoutArguments;
+use crate::cli::flags::MetadataOptions;
 
 /// A group with a quorum has elected a leader after this time.
 const ELECTION_TIME: Duration = Duration::from_secs(6);
@@ -19,7 +19,7 @@ const ELECTION_TIME: Duration = Duration::from_secs(6);
 #[derive(Debug, Args)]
 pub(crate) struct StatusArguments {
     #[command(flatten)]
-    timeout_arguments: TimeoutArguments,
+    connection: MetadataOptions,
     /// Print JSON
     #[arg(long)]
     json: bool,
@@ -37,7 +37,7 @@ pub(super) async fn run(
     let no_leader_hint =
         "no metadata leader responded; check that --metadata lists the members' --rpc-listen addresses";
     let status = tokio::select! {
-        status = cluster.status(arguments.timeout_arguments.timeout) => status.context(no_leader_hint)?,
+        status = cluster.status(arguments.connection.timeout) => status.context(no_leader_hint)?,
         Some(error) = detect_lost_quorum(addresses) => return Err(error),
     };
 

@@ -13,7 +13,7 @@ use tricord_wire::proto::metadata as pb;
 use tricord_wire::proto::metadata::delete_tenant_request::Action;
 use tricord_wire::proto::metadata::tenant_deletion::Phase;
 
-use crate::cli::TimeoutArguments;
+use crate::cli::flags::ConnectionOptions;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The time within which the nodes report a tenant after its first write.
@@ -46,13 +46,13 @@ pub(crate) struct DeleteArguments {
     #[arg(long, conflicts_with_all = ["grace", "wait"])]
     release: bool,
     #[command(flatten)]
-    timeout_arguments: TimeoutArguments,
+    connection: ConnectionOptions,
 }
 
 /// Runs the command.
 pub(super) async fn run(cluster: &ClusterHandle, arguments: &DeleteArguments) -> Result<()> {
     let tenant = Tenant::new(&arguments.tenant)?;
-    let timeout = arguments.timeout_arguments.timeout;
+    let timeout = arguments.connection.timeout;
     let request = |action: Action| pb::DeleteTenantRequest {
         tenant: tenant.to_string(),
         action: action.into(),
@@ -86,7 +86,7 @@ pub(super) async fn run(cluster: &ClusterHandle, arguments: &DeleteArguments) ->
 async fn find_usage(cluster: &ClusterHandle, arguments: &DeleteArguments) -> Result<Option<pb::TenantUse>> {
     let started = Instant::now();
     loop {
-        let status = cluster.status(arguments.timeout_arguments.timeout).await?;
+        let status = cluster.status(arguments.connection.timeout).await?;
         let usage = status.tenants.into_iter().find(|usage| usage.tenant == arguments.tenant);
 
         if usage.is_some() || started.elapsed() > USAGE_TIMEOUT {
@@ -123,7 +123,7 @@ async fn confirm(usage: Option<pb::TenantUse>, arguments: &DeleteArguments) -> R
 async fn print_progress(cluster: &ClusterHandle, arguments: &DeleteArguments) -> Result<()> {
     let mut printed = String::new();
     loop {
-        let map = cluster.status(arguments.timeout_arguments.timeout).await?.map.unwrap_or_default();
+        let map = cluster.status(arguments.connection.timeout).await?.map.unwrap_or_default();
         let deletion = map.tenant_deletions.iter().find(|deletion| deletion.tenant == arguments.tenant);
         let deletion = deletion.context("another command has canceled the deletion or released the name")?;
 

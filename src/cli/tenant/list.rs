@@ -11,7 +11,7 @@ use tricord_metadata_client::{ClusterHandle, TenantUse, convert};
 use tricord_model::LimitOverrides;
 use tricord_wire::proto::metadata as pb;
 
-use crate::cli::TimeoutArguments;
+use crate::cli::flags::ConnectionOptions;
 
 const HELP: &str = "\
 Columns: `series` counts active series, `items/s` is the rate of samples, spans and log records over the last minute, and \
@@ -23,7 +23,7 @@ Columns: `series` counts active series, `items/s` is the rate of samples, spans 
 #[command(after_help = HELP)]
 pub(crate) struct ListTenantsArguments {
     #[command(flatten)]
-    timeout_arguments: TimeoutArguments,
+    connection: ConnectionOptions,
     /// Print JSON
     #[arg(long)]
     json: bool,
@@ -51,7 +51,7 @@ impl<'a> DeletionJson<'a> {
 
 /// Runs the command.
 pub(super) async fn run(cluster: &ClusterHandle, arguments: &ListTenantsArguments) -> Result<()> {
-    let status = cluster.status(arguments.timeout_arguments.timeout).await?;
+    let status = cluster.status(arguments.connection.timeout).await?;
     let pb::ShardMap { limits, tenant_deletions, .. } = status.map.unwrap_or_default();
     let mut limits: BTreeMap<String, LimitOverrides> = limits
         .into_iter()

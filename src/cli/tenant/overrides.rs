@@ -12,7 +12,7 @@ use tricord_metadata_client::{ClusterHandle, convert};
 use tricord_model::LimitOverrides;
 use tricord_wire::proto::metadata as pb;
 
-use crate::cli::TimeoutArguments;
+use crate::cli::flags::ConnectionOptions;
 use crate::config::file;
 
 /// Pairs of a Mimir limit name and the equivalent Tricord name. The other limits keep their Tricord names.
@@ -31,14 +31,14 @@ pub(crate) struct ImportArguments {
     /// Overrides file in the format `overrides: {TENANT: {LIMIT: VALUE}}`
     file: PathBuf,
     #[command(flatten)]
-    timeout_arguments: TimeoutArguments,
+    connection: ConnectionOptions,
 }
 
 /// Prints tenant limits as a Mimir overrides file
 #[derive(Debug, Args)]
 pub(crate) struct ExportArguments {
     #[command(flatten)]
-    timeout_arguments: TimeoutArguments,
+    connection: ConnectionOptions,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -100,7 +100,7 @@ pub(super) async fn import(cluster: &ClusterHandle, arguments: &ImportArguments)
         let limits = Some(convert::limits_to_proto(&limits));
         let request = pb::SetLimitsRequest { tenant: tenant.clone(), limits, clear: false };
         cluster
-            .set_limits(request, arguments.timeout_arguments.timeout)
+            .set_limits(request, arguments.connection.timeout)
             .await
             .with_context(|| format!("tenant {tenant}"))?;
         imported += 1;
@@ -110,7 +110,7 @@ pub(super) async fn import(cluster: &ClusterHandle, arguments: &ImportArguments)
 
 /// Prints the limits of all tenants.
 pub(super) async fn export(cluster: &ClusterHandle, arguments: &ExportArguments) -> Result<()> {
-    let limits = cluster.status(arguments.timeout_arguments.timeout).await?.map.unwrap_or_default().limits;
+    let limits = cluster.status(arguments.connection.timeout).await?.map.unwrap_or_default().limits;
     let convert_entry = |entry: pb::TenantLimits| {
         let limits = convert::limits_from_proto(&entry.limits.unwrap_or_default());
         (entry.tenant, to_mimir_limits(&limits))

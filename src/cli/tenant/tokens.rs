@@ -11,7 +11,7 @@ use tricord_model::Permission;
 use tricord_sessions::tokens::{generate_token, list_tokens};
 use tricord_wire::proto::metadata as pb;
 
-use crate::cli::TimeoutArguments;
+use crate::cli::flags::ConnectionOptions;
 
 const HELP: &str = "\
 The token is printed once and cannot be retrieved later. To rotate it, run the command again with the same name: both \
@@ -41,7 +41,7 @@ pub(crate) struct CreateTokenArguments {
     #[arg(long, value_name = "ORIGIN,…", value_delimiter = ',', conflicts_with = "rights")]
     origins: Vec<String>,
     #[command(flatten)]
-    timeout_arguments: TimeoutArguments,
+    connection: ConnectionOptions,
     /// Print JSON
     #[arg(long)]
     json: bool,
@@ -56,14 +56,14 @@ pub(crate) struct RevokeArguments {
     #[arg(long, value_name = "DIGITS")]
     secret: Option<String>,
     #[command(flatten)]
-    timeout_arguments: TimeoutArguments,
+    connection: ConnectionOptions,
 }
 
 /// Lists tokens and when each was last used
 #[derive(Debug, Args)]
 pub(crate) struct ListArguments {
     #[command(flatten)]
-    timeout_arguments: TimeoutArguments,
+    connection: ConnectionOptions,
     /// Print JSON
     #[arg(long)]
     json: bool,
@@ -84,8 +84,7 @@ pub(super) async fn create(cluster: &ClusterHandle, arguments: &CreateTokenArgum
         add_sha256: tricord_auth::hash_secret(&token),
         ..Default::default()
     };
-    let stored =
-        cluster.set_credential(request, arguments.timeout_arguments.timeout).await?.unwrap_or_default();
+    let stored = cluster.set_credential(request, arguments.connection.timeout).await?.unwrap_or_default();
     let (name, credential) = convert::credential_from_proto(stored);
     if arguments.json {
         let value = json!({
@@ -108,7 +107,7 @@ pub(super) async fn create(cluster: &ClusterHandle, arguments: &CreateTokenArgum
 
 /// Revokes a token or one of its secrets.
 pub(super) async fn revoke(cluster: &ClusterHandle, arguments: &RevokeArguments) -> Result<()> {
-    let RevokeArguments { name, secret, timeout_arguments } = arguments;
+    let RevokeArguments { name, secret, connection } = arguments;
     if secret.as_ref().is_some_and(String::is_empty) {
         bail!(
             "--secret is empty; pass a secret ID from `tricord tenant tokens`, or omit the flag to \
@@ -121,7 +120,7 @@ pub(super) async fn revoke(cluster: &ClusterHandle, arguments: &RevokeArguments)
         remove: secret.is_none(),
         ..Default::default()
     };
-    cluster.set_credential(request, timeout_arguments.timeout).await?;
+    cluster.set_credential(request, connection.timeout).await?;
     table::print(&match secret {
         Some(secret) => format!("revoked secret {secret} of token {name}\n"),
         None => format!("revoked token {name}\n"),
@@ -130,7 +129,7 @@ pub(super) async fn revoke(cluster: &ClusterHandle, arguments: &RevokeArguments)
 
 /// Lists all tokens and their secrets.
 pub(super) async fn list(cluster: &ClusterHandle, arguments: &ListArguments) -> Result<()> {
-    let list = list_tokens(cluster.status(arguments.timeout_arguments.timeout).await?);
+    let list = list_tokens(cluster.status(arguments.connection.timeout).await?);
     if arguments.json {
         return table::print(&format!("{:#}\n", serde_json::to_value(&list)?));
     }
