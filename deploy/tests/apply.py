@@ -33,7 +33,7 @@ def main():
         test.apply("the base with another image and setting", "-k", test.kustomization(
             "changed",
             resources=["base"],
-            images=[{"name": "tricord", "newTag": "0.2.0"}],
+            images=[{"name": "tricord", "newTag": "next"}],
             configMapGenerator=[{"name": "tricord-cluster", "behavior": "merge", "literals": ["TRICORD_RETENTION=90d"]}],
         ))  # fmt: skip
         test.check_uninstall_keeps_namespace()
