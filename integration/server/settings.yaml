@@ -249,3 +249,4 @@ metadata_service:
   demotion_backoff: 7s
   heartbeat_interval: 300ms
   election_timeout: 1500ms
+  finalize_after: 7d

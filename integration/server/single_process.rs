@@ -6,6 +6,7 @@ use tricord_testkit::{RemoteSeries, SingleProcess};
 
 use crate::BINARY;
 use crate::faults::oracle::now_ms;
+use crate::faults::run_tricord;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn acknowledged_writes_survive_stop_and_kill() -> Result<()> {
@@ -43,5 +44,14 @@ async fn tenants_are_isolated() -> Result<()> {
     assert_eq!(first_tenant.value("secret", None).await?, 1.0);
     assert!(second_tenant.query("secret", None).await?.is_empty());
     assert!(tricord.client().query("secret", None).await?.is_empty());
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn finalize_command_reports_that_a_new_installation_is_finalized() -> Result<()> {
+    let server = SingleProcess::start(BINARY).await?;
+
+    let output = run_tricord(&["cluster", "finalize", "--metadata", server.rpc()]).await?;
+    assert!(output.contains("already finalized"), "{output}");
     Ok(())
 }

@@ -4,6 +4,7 @@ mod certificates;
 mod confirm_expiry;
 mod demote;
 mod drain;
+mod finalize;
 mod gone;
 mod init;
 pub(crate) mod limits;
@@ -54,6 +55,7 @@ pub(crate) enum ClusterCommand {
     Demote(demote::DemoteArguments),
     Drain(drain::DrainArguments),
     ConfirmExpiry(confirm_expiry::ConfirmExpiryArguments),
+    Finalize(finalize::FinalizeArguments),
 }
 
 /// Runs a `cluster` subcommand.
@@ -92,6 +94,7 @@ pub(crate) async fn run(command: ClusterCommand, settings: &Settings) -> Result<
         ClusterCommand::Demote(arguments) => demote::run(&cluster, &arguments).await,
         ClusterCommand::Drain(arguments) => drain::run(&cluster, &arguments).await,
         ClusterCommand::ConfirmExpiry(arguments) => confirm_expiry::run(&cluster, &arguments).await,
+        ClusterCommand::Finalize(_) => finalize::run(&cluster).await,
     }
 }
 

@@ -5,7 +5,7 @@ use tricord_auth::{Route, RouteAccess, RouteOption};
 
 /// The roles that may call each method. Any peer with a valid certificate may call a method that is not
 /// listed.
-const ALLOWED_ROLES: [(&str, &[&str]); 44] = [
+const ALLOWED_ROLES: [(&str, &[&str]); 45] = [
     ("/tricord.metadata.v1.Metadata/Heartbeat", &["querier"]),
     ("/tricord.metadata.v1.Metadata/Propose", &["querier"]),
     ("/tricord.metadata.v1.Metadata/Raft", &["metadata", "admin"]),
@@ -14,6 +14,7 @@ const ALLOWED_ROLES: [(&str, &[&str]); 44] = [
     ("/tricord.metadata.v1.Metadata/Drain", &["admin"]),
     ("/tricord.metadata.v1.Metadata/Gone", &["admin"]),
     ("/tricord.metadata.v1.Metadata/SetReplication", &["admin"]),
+    ("/tricord.metadata.v1.Metadata/FinalizeUpgrade", &["admin"]),
     ("/tricord.metadata.v1.Metadata/SetLimits", &["admin"]),
     ("/tricord.metadata.v1.Metadata/DeleteTenant", &["admin"]),
     ("/tricord.metadata.v1.Metadata/SetWriteRules", &["proxy", "admin"]),
@@ -81,6 +82,7 @@ pub(crate) fn find_audited_route(_: &Method, path: &str) -> Option<&'static Rout
             | "Demote"
             | "Gone"
             | "SetReplication"
+            | "FinalizeUpgrade"
             | "SetLimits"
             | "SetCredential"
             | "SetRestoring"
