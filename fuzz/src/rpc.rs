@@ -161,7 +161,6 @@ fn fragment_seeds() -> Vec<Vec<u8>> {
         max_trace_ns: 0,
         limit: 20,
         spans_per_trace: 3,
-        select: vec![],
         ids_only: false,
     };
     let bodies = [

@@ -10,7 +10,7 @@ use tricord_fragment::{Fragment, LocalNode, Partial};
 use tricord_model::{Epoch, ShardId, Tenant};
 use tricord_querier_execution::{
     EncodedResponse, FastPathCache, FragmentFingerprint, FragmentTask, INLINE_TIME_BUDGET, QueryPools,
-    ResponseEncoding, invalid, run_parallel,
+    invalid, run_parallel,
 };
 use tricord_runtime::{FairScheduler, MemoryBudget, Metrics as Registry, QueryMemoryError, fair_scheduler};
 use tricord_storage::ColdReads;
@@ -106,7 +106,7 @@ impl FragmentExecutor {
         self.replicas.check_recipient(&request.cluster_id, 0)?;
         let tenant = Tenant::from_internal_name(&request.tenant)?;
         self.replicas.check_not_deleted(&tenant)?;
-        let encoding = ResponseEncoding { uncompressed: request.uncompressed, in_parts: request.in_parts };
+        let uncompressed = request.uncompressed;
         let fragment = Fragment::decode(&request.fragment).map_err(|error| invalid(error.to_string()))?;
 
         let shards: Vec<(ShardId, Epoch)> =
@@ -122,9 +122,9 @@ impl FragmentExecutor {
             .inline_budget(&context, &fragment)
             .and_then(|budget| self.run_inline(&context, &fragment, budget));
         let response = match inline_partial {
-            Some(partial) => EncodedResponse::new(partial, fragment.limits.max_bytes, encoding)?,
+            Some(partial) => EncodedResponse::new(partial, fragment.limits.max_bytes, uncompressed)?,
             None => {
-                let attempts = self.run_attempts(&context, &fragment, encoding, request.allows_cold_gaps);
+                let attempts = self.run_attempts(&context, &fragment, uncompressed, request.allows_cold_gaps);
                 let timed_out = |_| {
                     Error::new(ErrorKind::Timeout, format!("query fragment timed out after {time_limit:?}"))
                 };
@@ -218,12 +218,13 @@ impl FragmentExecutor {
         &self,
         context: &FragmentContext<'_>,
         fragment: &Fragment,
-        encoding: ResponseEncoding,
+        uncompressed: bool,
         allows_cold_gaps: bool,
     ) -> Result<EncodedResponse, Error> {
         let mut attempt = Arc::new(ColdReads::new(self.max_cold_read_bytes));
         loop {
-            let result = self.run_in_pool(context, fragment.clone(), encoding, Arc::clone(&attempt)).await;
+            let result =
+                self.run_in_pool(context, fragment.clone(), uncompressed, Arc::clone(&attempt)).await;
             match attempt.next_attempt() {
                 // An older proxy would not report the gaps.
                 Some(next) if next.omits_data() && !allows_cold_gaps => {
@@ -239,7 +240,7 @@ impl FragmentExecutor {
         &self,
         context: &FragmentContext<'_>,
         fragment: Fragment,
-        encoding: ResponseEncoding,
+        uncompressed: bool,
         attempt: Arc<ColdReads>,
     ) -> Result<EncodedResponse, Error> {
         let pools =
@@ -257,7 +258,7 @@ impl FragmentExecutor {
             let mut partial = task.finish()?;
             partial.stats.micros = started.elapsed().as_micros() as u64;
             fair_scheduler::yield_if_throttled();
-            let response = EncodedResponse::new(partial, max_bytes, encoding)?;
+            let response = EncodedResponse::new(partial, max_bytes, uncompressed)?;
             // Scale the time to estimate an inline run: a batched run on threads that have just woken takes
             // about 1.5 times as long.
             if let Some((fingerprint, elapsed)) = fingerprint.zip(task.compute_time()) {
