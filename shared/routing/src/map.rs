@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use tricord_model::{Epoch, NodeId, ShardId, Tenant, TenantOverrides, TokenCredentials};
 
-use crate::{TenantDeletion, TenantDeletions};
+use crate::{FORMAT_LEVEL, TenantDeletion, TenantDeletions};
 
 /// Size of the range of map versions that one metadata group may use. A group that is created to replace a
 /// lost group starts at the next range. Every version from the old group is therefore lower, including
@@ -59,47 +59,6 @@ impl NodeRole {
     }
 }
 
-/// The highest format level that this Tricord version supports. The level covers the metadata group's state
-/// and the data that data nodes exchange. A cluster uses the highest level that all metadata members and data
-/// nodes support, so they can be upgraded in any order. A process that reports no level has level 1.
-///
-/// | Level | Adds |
-/// |---|---|
-/// | 2 | tokens, rule groups, and tenant limits other than rate and label limits |
-/// | 3 | dense columns in compacted windows |
-/// | 4 | [`RestoreState`] |
-/// | 5 | [archives](tricord_model::Tenant::archive), [`StoredWriteRules`], version 2 log blocks, profiles, roll-ups, downsampled series, the cold tier and notification state |
-/// | 6 | namespaces, imports and mirrors of the configuration store; change probes; operation statistics; the TraceQL hint `zero_bucket`; batches of metadata commands; changes of the replica count |
-/// | 7 | deletes of profiles; long lists of literals in deletes; the shard counts of high-volume log streams in the configuration store; health probes and [`Demotion`]; operands in PromQL fragments |
-pub const FORMAT_LEVEL: u32 = 7;
-
-/// The format level from which all data nodes can delete profiles.
-pub const PROFILE_DELETES_FORMAT_LEVEL: u32 = 7;
-
-/// The format level from which all data nodes match a list of literals as a set, however long it is.
-pub const LITERAL_SETS_FORMAT_LEVEL: u32 = 7;
-
-/// The format level from which all data nodes can join the series of a fragment with its operand.
-pub const JOIN_OPERANDS_FORMAT_LEVEL: u32 = 7;
-
-/// The format level from which the configuration store has namespaces, and data nodes mirror it.
-pub const STORE_FORMAT_LEVEL: u32 = 6;
-
-/// The format level from which all data nodes apply the TraceQL hint `zero_bucket`.
-pub const ZERO_BUCKET_FORMAT_LEVEL: u32 = 6;
-
-/// The format level from which all data nodes compute operation statistics.
-pub const OPERATION_STATS_FORMAT_LEVEL: u32 = 6;
-
-/// The format level from which all data nodes respond to the change probes of the result cache.
-pub const CHANGE_PROBE_FORMAT_LEVEL: u32 = 6;
-
-/// The format level from which all data nodes can store archives.
-pub const ARCHIVES_FORMAT_LEVEL: u32 = 5;
-
-/// The format level from which all data nodes can store and query profiles.
-pub const PROFILES_FORMAT_LEVEL: u32 = 5;
-
 /// Progress of a restore from a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoreState {
@@ -110,11 +69,6 @@ pub struct RestoreState {
     pub epochs: BTreeMap<ShardId, Epoch>,
 }
 
-impl RestoreState {
-    /// The format level from which all metadata members and data nodes support this state.
-    pub const FORMAT_LEVEL: u32 = 4;
-}
-
 /// A tenant's write relabeling rules.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredWriteRules {
@@ -122,11 +76,6 @@ pub struct StoredWriteRules {
     pub revision: u64,
     /// A YAML list, as in Prometheus' `write_relabel_configs`.
     pub text: Arc<str>,
-}
-
-impl StoredWriteRules {
-    /// The format level from which all metadata members and data nodes support write relabeling rules.
-    pub const FORMAT_LEVEL: u32 = 5;
 }
 
 /// Write relabeling rules by tenant name.
@@ -185,8 +134,6 @@ pub struct Demotion {
 }
 
 impl Demotion {
-    /// The format level from which processes probe data nodes, and the leader demotes them.
-    pub const FORMAT_LEVEL: u32 = 7;
     /// The reason of a demotion that only an operator can end.
     pub const MANUAL: &str = "manual";
 }
@@ -248,7 +195,7 @@ pub struct ShardMap {
     /// The tenants whose deletion is scheduled, running or finished.
     #[serde(default, skip_serializing_if = "TenantDeletions::is_empty")]
     pub tenant_deletions: TenantDeletions,
-    /// The highest format level that all metadata members and data nodes support. See [`FORMAT_LEVEL`].
+    /// The cluster's format level. See [`ShardMap::is_finalized`].
     #[serde(default)]
     pub format_level: u32,
     /// Authentication tokens that all processes accept.
@@ -311,6 +258,12 @@ impl ShardMap {
         let owner = tenant.owner_name();
         let is_deleted = self.tenant_deletions.get(owner).is_some_and(TenantDeletion::has_started);
         if is_deleted { Err(TenantDeletion::rejection(owner)) } else { Ok(()) }
+    }
+
+    /// Returns whether the cluster may write what the previous release cannot read. It is false until the first map arrives.
+    #[must_use]
+    pub fn is_finalized(&self) -> bool {
+        self.format_level >= FORMAT_LEVEL
     }
 
     /// Returns whether the map has shards and each has a primary, so that writes can be routed.

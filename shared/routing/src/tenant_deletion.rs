@@ -29,9 +29,6 @@ pub struct TenantDeletion {
 }
 
 impl TenantDeletion {
-    /// The format level from which all metadata members and data nodes can delete tenants.
-    pub const FORMAT_LEVEL: u32 = 6;
-
     /// Returns whether the grace period has ended.
     #[must_use]
     pub fn has_started(&self) -> bool {
