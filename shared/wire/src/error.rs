@@ -15,7 +15,7 @@ use crate::proto::datanode::Failure;
 pub enum ErrorKind {
     /// The request is invalid, and a retry cannot succeed.
     Invalid,
-    /// The tenant was deleted. Earlier releases receive this kind as [`Self::Invalid`].
+    /// The tenant was deleted.
     TenantDeleted,
     /// The requested item does not exist.
     NotFound,
@@ -130,12 +130,9 @@ impl Error {
     /// Converts the error to the `Failure` that reports it for one shard of a request.
     #[must_use]
     pub fn to_failure(&self) -> Failure {
-        let tenant_deleted = self.kind == ErrorKind::TenantDeleted;
-        let kind = if tenant_deleted { ErrorKind::Invalid } else { self.kind };
-
         Failure {
-            kind: kind.as_str().to_owned(),
-            tenant_deleted,
+            kind: self.kind.as_str().to_owned(),
+            tenant_deleted: false,
             message: self.message.clone(),
             retry_after_ms: self.retry_after.map_or(0, |wait| wait.as_millis() as u64),
         }
@@ -182,7 +179,7 @@ impl From<Status> for Error {
             // The transport reports an expired deadline as `Cancelled`. The code cannot mean a real
             // cancellation here, because a caller that cancels a call never receives its status.
             Code::Cancelled => ErrorKind::Timeout,
-            // The peer is a different service or an older release, so another address may work.
+            // The peer is a different service or the previous release, so another address may work.
             _ if explicit_kind.is_none() && is_foreign_service(&status) => ErrorKind::Unavailable,
             code => ErrorKind::from_code(code),
         };
@@ -273,10 +270,9 @@ mod tests {
     }
 
     #[test]
-    fn earlier_releases_receive_deleted_tenant_as_invalid() {
-        let error = Error::new(ErrorKind::TenantDeleted, "tenant shop was deleted");
-        assert_eq!(error.to_failure().kind, "invalid");
-        assert_eq!(ErrorKind::from_code(Status::from(error).code()), ErrorKind::Invalid);
+    fn reads_a_deleted_tenant_from_the_previous_release() {
+        let failure = Failure { kind: "invalid".into(), tenant_deleted: true, ..Failure::default() };
+        assert_eq!(Error::from(failure).kind, ErrorKind::TenantDeleted);
     }
 
     #[test]

@@ -98,7 +98,7 @@ metadata_service! {
     commit_records(CommitRecordsRequest) -> CommitRecordsResponse;
     /// Takes a data node out of service without moving its data, or readmits it.
     demote(DemoteRequest) -> DemoteResponse;
-    /// Reports the results of a process's probes. Requires format level 7.
+    /// Reports the results of a process's probes.
     report_health(HealthReport) -> HealthResponse;
     /// Commits only pushed groups and the shard counts of high-volume log streams, so that ingesters may call it.
     commit_spread_streams(CommitRecordsRequest) -> CommitRecordsResponse;
@@ -108,6 +108,8 @@ metadata_service! {
     import_records(ImportRecordsRequest) -> ImportRecordsResponse;
     /// Enters or leaves the restoring state.
     set_restoring(SetRestoringRequest) -> SetRestoringResponse;
+    /// Raises the format level, after which the previous release cannot run the cluster.
+    finalize_upgrade(FinalizeUpgradeRequest) -> FinalizeUpgradeResponse;
     /// Carries Raft messages between members.
     raft(RaftRequest) -> RaftResponse;
 }
