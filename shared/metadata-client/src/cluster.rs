@@ -6,6 +6,7 @@ mod propose;
 mod records;
 mod rules;
 mod scrapers;
+mod upgrade;
 
 use std::path::Path;
 use std::sync::Arc;
@@ -17,7 +18,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tricord_model::NodeId;
-use tricord_routing::ShardMap;
+use tricord_routing::{ShardMap, check_cluster_level};
 use tricord_wire::proto::metadata as pb;
 use tricord_wire::{DataNode, Error, ErrorKind, Metadata};
 
@@ -35,7 +36,6 @@ use crate::watch::{RegisteredCluster, ShardMapWatcher};
 pub use leases::RuleLeases;
 pub use prober::DiskProbe;
 pub use propose::ProposalResponse;
-pub use records::RECORDS_FORMAT_LEVEL;
 
 /// A process's handle to the cluster: the current shard map and the clients for the metadata service and data
 /// nodes.
@@ -358,13 +358,21 @@ impl ClusterHandle {
         sender.start()
     }
 
-    /// Fetches the cluster status from the metadata leader.
+    /// Fetches the cluster status from the metadata leader. If the cluster is too old for this release, that is its first problem.
     ///
     /// # Errors
     /// The last error if no leader responds within `timeout`.
     pub async fn status(&self, timeout: Duration) -> Result<pb::MetadataStatusResponse, Error> {
-        self.call_leader(timeout, |member| async move { member.status(pb::MetadataStatusRequest {}).await })
-            .await
+        let rpc =
+            |member: Arc<dyn Metadata>| async move { member.status(pb::MetadataStatusRequest {}).await };
+        let mut status = self.call_leader(timeout, rpc).await?;
+
+        if let Some(map) = &status.map
+            && let Err(problem) = check_cluster_level(map.format_level)
+        {
+            status.problems.insert(0, problem);
+        }
+        Ok(status)
     }
 
     /// Creates the cluster. The request goes only to the first metadata address.
@@ -397,8 +405,8 @@ impl ClusterHandle {
     /// Takes a data node out of service without moving its data, or readmits it.
     ///
     /// # Errors
-    /// `NotFound` for an unknown node, `Conflict` if writes need the node or the cluster is not fully upgraded, or the
-    /// last error if no leader responds within `timeout`.
+    /// `NotFound` for an unknown node, `Conflict` if writes need the node, or the last error if no leader responds
+    /// within `timeout`.
     pub async fn demote(&self, request: pb::DemoteRequest, timeout: Duration) -> Result<(), Error> {
         self.call_leader(timeout, |member| async move { member.demote(request).await }).await.map(drop)
     }
@@ -417,9 +425,8 @@ impl ClusterHandle {
     /// Changes the replica count and `min_insync`. The replicas are added or removed in the background.
     ///
     /// # Errors
-    /// `Invalid` for invalid values, `Conflict` if there are too few data nodes, a lower value is not
-    /// confirmed or the cluster is not fully upgraded, or the last error if no leader responds within
-    /// `timeout`.
+    /// `Invalid` for invalid values, `Conflict` if there are too few data nodes or a lower value is not
+    /// confirmed, or the last error if no leader responds within `timeout`.
     pub async fn set_replication(
         &self,
         request: pb::SetReplicationRequest,
@@ -449,8 +456,8 @@ impl ClusterHandle {
     /// Schedules or cancels the deletion of a tenant, or releases its name.
     ///
     /// # Errors
-    /// `Invalid` for an invalid tenant or an action that the deletion's phase does not permit, `Conflict` if the
-    /// cluster is not fully upgraded, or the errors of [`ClusterHandle::propose`].
+    /// `Invalid` for an invalid tenant or an action that the deletion's phase does not permit, or the
+    /// errors of [`ClusterHandle::propose`].
     pub async fn delete_tenant(
         &self,
         request: pb::DeleteTenantRequest,
@@ -466,7 +473,7 @@ impl ClusterHandle {
     /// Replaces or deletes the write relabeling rules of a tenant.
     ///
     /// # Errors
-    /// `Conflict` if the rules do not have the expected revision or the cluster is not fully upgraded, `Limit`
+    /// `Conflict` if the rules do not have the expected revision, `Limit`
     /// if the rules of all tenants are too large, or the errors of [`ClusterHandle::propose`].
     pub async fn set_write_rules(
         &self,
@@ -483,8 +490,8 @@ impl ClusterHandle {
     /// Creates, updates or revokes a token, and returns its resulting state.
     ///
     /// # Errors
-    /// `Invalid` for an invalid token, `NotFound` if the token does not exist, `Conflict` while the cluster
-    /// runs mixed versions, or the errors of [`ClusterHandle::propose`].
+    /// `Invalid` for an invalid token, `NotFound` if the token does not exist, or the errors of
+    /// [`ClusterHandle::propose`].
     pub async fn set_credential(
         &self,
         request: pb::SetCredentialRequest,

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use tricord_model::NodeId;
+use tricord_routing::FORMAT_LEVEL;
 use tricord_wire::proto::metadata::{NodeAddress, RegisterRequest};
 
 const FILE_NAME: &str = "identity.json";
@@ -69,6 +70,7 @@ impl NodeIdentity {
             cluster_id: self.cluster_id.clone(),
             token: self.token.clone(),
             address: Some(address.clone()),
+            format_level: FORMAT_LEVEL,
         }
     }
 

@@ -34,7 +34,7 @@ mod stateless_heartbeat;
 mod stored_retention;
 mod watch;
 
-pub use cluster::{ClusterHandle, DiskProbe, ProposalResponse, RECORDS_FORMAT_LEVEL, RuleLeases};
+pub use cluster::{ClusterHandle, DiskProbe, ProposalResponse, RuleLeases};
 pub use commands::{DeleteCommand, WriteCommand};
 pub use dialer::{Dialer, TcpDialer, lazy_channel, set_peer_tls};
 pub use heartbeat::{ABSENT_FILE_DIGEST, HeartbeatHandle, HeartbeatReport};

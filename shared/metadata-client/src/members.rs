@@ -219,8 +219,7 @@ fn is_retryable(kind: ErrorKind) -> bool {
     )
 }
 
-/// Extracts the leader's address from a follower's error. The address is the last word of the message in all
-/// versions.
+/// Extracts the leader's address from a follower's error. The address is the last word of the message.
 fn leader_hint(error: &Error) -> Option<&str> {
     let last = error.message.rsplit(' ').next()?;
     let (host, port) = last.rsplit_once(':')?;

@@ -46,11 +46,6 @@ pub const ALL: &[&Namespace] = &[
 /// The namespaces that ingesters may change.
 pub const INGESTER_WRITABLE: [&Namespace; 2] = [&SPREAD_STREAMS, &PUSHED_GROUPS];
 
-/// The namespaces that metadata members know from [`SETUP_FORMAT_LEVEL`].
-pub(crate) const SETUP: [&Namespace; 3] = [&RECEIVERS, &SCRAPE_JOBS, &USERS];
-/// The format level from which receivers, scrape jobs and users can be stored.
-pub const SETUP_FORMAT_LEVEL: u32 = 7;
-
 /// Alerts, silences, pages, on-call overrides and the outbox.
 pub const NOTIFICATIONS: Namespace = Namespace {
     prefix: "",
@@ -64,7 +59,7 @@ pub const NOTIFICATIONS: Namespace = Namespace {
 };
 
 /// Rule groups. Every ruler needs all of them, so all tenants share one collection, whose name is the prefix.
-/// They are changed with `set_rule_group` instead of commits, because older releases do the same.
+/// They are changed with `set_rule_group` instead of commits, because release 0.3.0 does the same.
 pub const RULE_GROUPS: Namespace = Namespace {
     prefix: "rule-groups/",
     is_cluster_wide: true,
@@ -98,7 +93,8 @@ pub const RETENTION: Namespace = Namespace {
     backup_prefixes: Some(&["period"]),
 };
 
-/// The progress of a restore with another shard count, in the collection of the default tenant.
+/// The progress of a restore with another shard count, in the collection of the default tenant. The metadata leader keeps the
+/// running time of an upgrade in a collection of its own.
 pub const RESTORE_CHECKPOINTS: Namespace = Namespace {
     prefix: "restore-checkpoints/",
     is_cluster_wide: true,
@@ -198,7 +194,8 @@ pub const USERS: Namespace = Namespace {
     backup_prefixes: None,
 };
 
-/// The groups of the Pushgateway API, and the heartbeats of jobs.
+/// The groups of the Pushgateway API, and the heartbeats of jobs. They need a finalized upgrade, because a member that runs
+/// release 0.3.0 would keep them when their tenant is deleted.
 pub const PUSHED_GROUPS: Namespace = Namespace {
     prefix: "pushed-groups/",
     is_cluster_wide: false,

@@ -64,7 +64,6 @@ impl StatelessHeartbeatSender {
             async move { member.visit(request).await }
         });
         if let Err(error) = call.await {
-            // Expected with older metadata members, which accept heartbeats only from registered nodes.
             tracing::debug!(%error, "stateless heartbeat to the metadata service failed");
         }
     }

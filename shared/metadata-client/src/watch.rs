@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
-use tricord_routing::{ShardMap, short_cluster_id};
+use tricord_routing::{ShardMap, check_cluster_level, short_cluster_id};
 use tricord_runtime::{Backoff, sleep_aligned};
 use tricord_wire::proto::metadata as pb;
 use tricord_wire::{Error, ErrorKind, Metadata};
@@ -155,6 +155,8 @@ impl ShardMapWatcher {
                 0 => convert::map_from_proto(map)?,
                 _ => convert::apply_delta(&current, map)?,
             };
+            check_cluster_level(map.format_level)
+                .map_err(|message| Error::new(ErrorKind::Invalid, message))?;
             self.metrics.map_version.set(map.version as i64);
             self.map.send_replace(Arc::new(map));
         }

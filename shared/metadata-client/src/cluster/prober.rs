@@ -12,7 +12,7 @@ use bytes::Bytes;
 use tokio::time::{MissedTickBehavior, interval, sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tricord_model::{HumanDuration, NodeId};
-use tricord_routing::{Demotion, ShardMap};
+use tricord_routing::ShardMap;
 use tricord_runtime::{
     BlockingPool, MAX_CLOCK_OFFSET_MS, monotonic_ms, set_reference_clock, sleep_aligned, system_time_ms,
 };
@@ -129,11 +129,7 @@ impl ClusterHandle {
     pub async fn run_probes(&self, address: &str, local: Option<(NodeId, DiskProbe)>) {
         let Some(members) = &self.0.members else { return };
         let members = members.fork(REPORT_ATTEMPT_TIMEOUT);
-        drop(
-            self.subscribe()
-                .wait_for(|map| map.format_level >= Demotion::FORMAT_LEVEL && map.nodes.len() > 1)
-                .await,
-        );
+        drop(self.subscribe().wait_for(|map| map.nodes.len() > 1).await);
 
         let (own_node, disk_probe) = local.unzip();
         let _disk_task = disk_probe.map(|probe| spawn_until_dropped(self.clone().probe_disk(probe)));

@@ -88,8 +88,7 @@ impl ClusterHandle {
     /// the backup's `derives_instances`.
     ///
     /// # Errors
-    /// `Conflict` while another backup is being restored or the cluster runs mixed versions, or the errors of
-    /// [`ClusterHandle::propose`].
+    /// `Conflict` while another backup is being restored, or the errors of [`ClusterHandle::propose`].
     pub async fn set_restoring(
         &self,
         backup: &str,
@@ -116,7 +115,7 @@ impl ClusterHandle {
         let response = self.call_leader(timeout, rpc).await?;
 
         // A primary infers from a rejection and its own `min_insync` that the in-sync set cannot shrink.
-        let is_map_stale = response.min_insync.is_some_and(|current| current < self.map().min_insync);
+        let is_map_stale = response.min_insync < self.map().min_insync;
         if !response.accepted && is_map_stale {
             return Err(Error::new(ErrorKind::Unavailable, "the shard map has an outdated min_insync"));
         }

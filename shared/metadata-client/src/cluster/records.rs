@@ -9,13 +9,10 @@ use std::time::Duration;
 use tokio::sync::watch;
 use tricord_routing::ShardMap;
 use tricord_wire::proto::metadata as pb;
-use tricord_wire::{Error, ErrorKind, Metadata};
+use tricord_wire::{Error, Metadata};
 
 use super::ClusterHandle;
-use crate::namespaces::{INGESTER_WRITABLE, RULE_GROUPS, SETUP, SETUP_FORMAT_LEVEL};
-
-/// The format level from which all metadata members can store records.
-pub const RECORDS_FORMAT_LEVEL: u32 = 5;
+use crate::namespaces::{INGESTER_WRITABLE, RULE_GROUPS};
 
 /// Total timeout of a read or commit.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(4);
@@ -58,9 +55,6 @@ impl ClusterHandle {
             since_revision,
             is_linearizable,
         };
-        if !self.supports_collection(collection) {
-            return Ok(pb::RecordChanges::default());
-        }
 
         let rpc = |member: Arc<dyn Metadata>| {
             let request = request.clone();
@@ -77,8 +71,8 @@ impl ClusterHandle {
     /// `commit_id` must be unique. Repeating a call with the same arguments does not apply it twice.
     ///
     /// # Errors
-    /// `Limit` if the commit or the records would be too large, `Conflict` while the cluster runs mixed
-    /// versions, or the last error if no leader responds within a few seconds. In the last case, the changes
+    /// `Limit` if the commit or the records would be too large, `Invalid` if the namespace needs a finalized
+    /// upgrade, or the last error if no leader responds within a few seconds. In the last case, the changes
     /// may still be applied.
     #[tricord_runtime::boxed_future]
     pub async fn commit_records(
@@ -95,11 +89,6 @@ impl ClusterHandle {
             commit_id,
             changes,
         };
-        if !self.supports_collection(collection) {
-            let message =
-                "the cluster runs mixed versions; upgrade all metadata members and data nodes first";
-            return Err(Error::new(ErrorKind::Conflict, message));
-        }
 
         let is_ingester_writable = INGESTER_WRITABLE.iter().any(|namespace| namespace.contains(collection));
         let rpc = |member: Arc<dyn Metadata>| {
@@ -116,11 +105,6 @@ impl ClusterHandle {
             self.members()?.call_with_attempt_timeout(REQUEST_TIMEOUT, ATTEMPT_TIMEOUT, rpc).await?;
         let changes = response.changes.ok_or_else(|| Error::internal("commit response has no revision"))?;
         Ok((response.is_committed, changes))
-    }
-
-    fn supports_collection(&self, collection: &str) -> bool {
-        self.map().format_level >= SETUP_FORMAT_LEVEL
-            || !SETUP.iter().any(|namespace| namespace.contains(collection))
     }
 
     /// Calls `refresh` now, after each change to the store, and every second while it fails. Never returns.
@@ -172,7 +156,7 @@ impl ClusterHandle {
         self.0.store_version.subscribe()
     }
 
-    /// Lists all collections in `revisions`. If the leader runs an older release, their revisions are 0.
+    /// Lists all collections in `revisions`.
     ///
     /// # Errors
     /// The last error if no leader responds within `timeout`.
@@ -183,17 +167,7 @@ impl ClusterHandle {
             let request = request.clone();
             async move { member.list_record_tenants(request).await }
         };
-        let has_records = self.map().format_level >= RECORDS_FORMAT_LEVEL;
-        let mut listing = if has_records {
-            self.call_leader(timeout, rpc).await?
-        } else {
-            pb::ListRecordTenantsResponse::default()
-        };
-
-        for name in listing.tenants.iter().map(String::as_str).chain([RULE_GROUPS.prefix]) {
-            listing.revisions.entry(name.to_owned()).or_default();
-        }
-        Ok(listing)
+        self.call_leader(timeout, rpc).await
     }
 
     /// Adds records from a backup or a mirror to a collection. Repeating the call is safe. It replaces rule

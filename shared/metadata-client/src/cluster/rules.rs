@@ -93,7 +93,7 @@ impl ClusterHandle {
     /// after a lost response succeeds.
     ///
     /// # Errors
-    /// `Conflict` if the revision differs or the cluster runs mixed versions, `Limit` if the group is too
+    /// `Conflict` if the revision differs, `Limit` if the group is too
     /// large or there are too many groups, `Invalid` for an invalid name, or the last error if no leader
     /// responds within `timeout`.
     pub async fn set_rule_group(

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures::StreamExt;
 use tricord_model::{Epoch, ShardId};
-use tricord_routing::{NodeInfo, NodeRole, ShardConfig};
+use tricord_routing::{NodeInfo, NodeRole, PREVIOUS_FORMAT_LEVEL, ShardConfig};
 use tricord_wire::{ResponseStream, proto::datanode as dn};
 
 use super::*;
@@ -43,6 +43,7 @@ fn map(version: u64) -> ShardMap {
         nodes: vec![node(1, "a:1"), node(2, "b:1")],
         replicas: 2,
         min_insync: 1,
+        format_level: PREVIOUS_FORMAT_LEVEL,
         ..ShardMap::default()
     }
 }
@@ -108,7 +109,8 @@ impl Metadata for FakeMember {
     }
     async fn status(&self, _: pb::MetadataStatusRequest) -> Result<pb::MetadataStatusResponse, Error> {
         self.check_leader()?;
-        Ok(pb::MetadataStatusResponse { raft_term: 5, ..Default::default() })
+        let map = Some(convert::map_to_proto(&self.maps.borrow()));
+        Ok(pb::MetadataStatusResponse { map, raft_term: 5, ..Default::default() })
     }
     async fn init(&self, _: pb::InitRequest) -> Result<pb::InitResponse, Error> {
         Ok(pb::InitResponse { cluster_id: self.leader.unwrap_or("first").to_owned() })
@@ -180,6 +182,12 @@ impl Metadata for FakeMember {
         unsupported()
     }
     async fn set_restoring(&self, _: pb::SetRestoringRequest) -> Result<pb::SetRestoringResponse, Error> {
+        unsupported()
+    }
+    async fn finalize_upgrade(
+        &self,
+        _: pb::FinalizeUpgradeRequest,
+    ) -> Result<pb::FinalizeUpgradeResponse, Error> {
         unsupported()
     }
     async fn raft(&self, _: pb::RaftRequest) -> Result<pb::RaftResponse, Error> {
@@ -281,6 +289,32 @@ async fn ignores_map_from_another_cluster() {
     first.maps.send_replace(ShardMap { cluster_id: "other".into(), ..map(8) });
     second.maps.send_replace(map(7));
     assert_eq!(cluster.wait_for_newer_map(5, TIMEOUT).await.unwrap().version, 7);
+}
+
+#[tokio::test]
+async fn refuses_a_cluster_that_predates_the_previous_release() {
+    let member = FakeMember::new(None, ShardMap { format_level: PREVIOUS_FORMAT_LEVEL - 1, ..map(5) });
+    let cluster = connect_to_members(&member, &member);
+    let advice = "upgrade to 0.3.0 first";
+
+    let deadline = Instant::now() + TIMEOUT;
+    while !cluster.check_connectivity().unwrap_err().contains(advice) {
+        assert!(Instant::now() < deadline);
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+    assert_eq!(cluster.map().version, 0);
+    assert!(cluster.status(TIMEOUT).await.unwrap().problems[0].contains(advice));
+    assert!(cluster.finalize_upgrade().await.unwrap_err().message.contains(advice));
+
+    member.maps.send_replace(map(6));
+    assert_eq!(cluster.wait_ready(TIMEOUT).await.unwrap().version, 6);
+}
+
+#[tokio::test]
+async fn finalization_names_a_leader_that_runs_the_previous_release() {
+    let member = FakeMember::new(None, map(1));
+    let error = connect_to_members(&member, &member).finalize_upgrade().await.unwrap_err();
+    assert!(error.kind == ErrorKind::Conflict && error.message.contains("runs an older version"), "{error}");
 }
 
 #[tokio::test]
