@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use tricord_model::HumanDuration;
+use tricord_routing::FORMAT_LEVEL;
 use tricord_wire::{Error, ErrorKind};
 
 use crate::state::BootstrapParams;
@@ -73,6 +74,9 @@ pub struct Config {
     /// Base timeout of Raft elections. Members start an election after a random time of three to four times this
     /// value without a heartbeat from the leader.
     pub election_timeout: HumanDuration,
+    /// Time for which a completely upgraded cluster runs before the upgrade is finalized, after which you cannot go back to the
+    /// previous release. With 0, only `tricord cluster finalize` finalizes it.
+    pub finalize_after: HumanDuration,
 }
 
 impl Default for Config {
@@ -96,6 +100,7 @@ impl Default for Config {
             demotion_backoff: HumanDuration::from_secs(5),
             heartbeat_interval: HumanDuration::from_millis(250),
             election_timeout: HumanDuration::from_millis(800),
+            finalize_after: HumanDuration::from_days(3),
         }
     }
 }
@@ -174,6 +179,7 @@ impl Config {
             min_insync: self.min_insync,
             members: vec![self.advertise.clone()],
             derives_instances: true,
+            format_level: Some(FORMAT_LEVEL),
         }
     }
 }

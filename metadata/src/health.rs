@@ -206,10 +206,6 @@ impl HealthMonitor {
         let ttl_ms = REPORT_TTL_INTERVALS * self.timing.interval_ms;
         self.reports.retain(|_, (received_ms, _)| now_ms < *received_ms + ttl_ms);
         self.nodes.retain(|id, _| state.nodes.contains_key(id));
-        if state.format_level < Demotion::FORMAT_LEVEL {
-            self.reset_contacts();
-            return Vec::new();
-        }
 
         self.defer_flapping_until_alive(state, now_ms);
 

@@ -24,23 +24,30 @@ const REBALANCE_INTERVAL: Duration = Duration::from_secs(1);
 /// Maximum number of placement changes in a Raft entry, which must be replicated within a heartbeat interval.
 /// It is even, so that both changes of a shard's initial placement are in one entry.
 const MAX_PLAN_CHANGES: usize = 2048;
+/// The time within which every live ingester and proxy reports: their heartbeat interval plus its timeout.
+const PROCESS_REPORT_TIMEOUT: Duration = Duration::from_secs(7);
 
 /// The most recent heartbeat of a node.
 #[derive(Clone, Debug)]
 pub(crate) struct LastHeartbeat {
     pub(crate) received_at: Instant,
     pub(crate) request: HeartbeatRequest,
-    /// False if `request` is a placeholder because the node has not sent a heartbeat yet.
-    has_reported: bool,
+    /// Unlike `received_at`, it is never advanced to renew a lease. `None` if `request` is a placeholder because the node has not
+    /// sent a heartbeat yet.
+    reported_at: Option<Instant>,
 }
 
 impl LastHeartbeat {
+    fn has_reported(&self) -> bool {
+        self.reported_at.is_some()
+    }
+
     /// Returns an empty heartbeat for a node that is considered alive but has not reported its replicas.
     fn placeholder(node: NodeId, received_at: Instant) -> Self {
         Self {
             received_at,
             request: HeartbeatRequest { node: node.0, ..Default::default() },
-            has_reported: false,
+            reported_at: None,
         }
     }
 }
@@ -54,6 +61,8 @@ pub(crate) struct LeaderController {
     /// The term in which this member is the leader.
     term: Option<u64>,
     last_tick: Instant,
+    /// The time from which this member has received the heartbeats of all processes without a long interruption.
+    listening_since: Instant,
     last_heartbeats: BTreeMap<NodeId, LastHeartbeat>,
     dead_since: BTreeMap<NodeId, Instant>,
     /// Dead nodes that an operator has declared permanently lost, or whose address a live node has taken.
@@ -86,6 +95,7 @@ impl LeaderController {
             rebalance_delay: config.calm_after.into(),
             term: None,
             last_tick: now,
+            listening_since: now,
             last_heartbeats: BTreeMap::new(),
             dead_since: BTreeMap::new(),
             declared_gone: BTreeSet::new(),
@@ -122,7 +132,8 @@ impl LeaderController {
         } else {
             self.health.on_contact(node, false, self.elapsed_ms(now));
         }
-        self.last_heartbeats.insert(node, LastHeartbeat { received_at: now, request, has_reported: true });
+        self.last_heartbeats
+            .insert(node, LastHeartbeat { received_at: now, request, reported_at: Some(now) });
     }
 
     /// Records a registration, which counts as a sign of liveness.
@@ -153,7 +164,7 @@ impl LeaderController {
         let last_heartbeat = |node| {
             self.last_heartbeats
                 .get(&node)
-                .filter(|heartbeat| heartbeat.has_reported)
+                .filter(|heartbeat| heartbeat.has_reported())
                 .map(|heartbeat| &heartbeat.request)
         };
         PlacementInput {
@@ -181,15 +192,21 @@ impl LeaderController {
 
     /// Returns whether `node` has sent this leader a heartbeat since it registered.
     pub(crate) fn has_reported(&self, node: NodeId) -> bool {
-        self.last_heartbeats.get(&node).is_some_and(|heartbeat| heartbeat.has_reported)
+        self.last_heartbeats.get(&node).is_some_and(|heartbeat| heartbeat.has_reported())
     }
 
-    /// Returns the highest format level that a data node supports, or `None` if it has not reported one.
-    pub(crate) fn format_level(&self, node: NodeId) -> Option<u32> {
-        self.last_heartbeats
-            .get(&node)
-            .filter(|heartbeat| heartbeat.has_reported)
-            .map(|heartbeat| heartbeat.request.format_level)
+    /// Returns the highest format level that a data node supports, if it has reported it at or after `since` and has neither
+    /// shut down nor restarted.
+    pub(crate) fn format_level(&self, node: NodeId, since: Instant) -> Option<u32> {
+        let heartbeat = self.last_heartbeats.get(&node)?;
+        (heartbeat.reported_at? >= since && !heartbeat.request.leaving)
+            .then_some(heartbeat.request.format_level)
+    }
+
+    /// Returns whether all live ingesters and proxies have had time to report to this leader.
+    pub(crate) fn knows_all_processes(&self, term: u64) -> bool {
+        self.term == Some(term)
+            && self.last_tick.duration_since(self.listening_since) >= PROCESS_REPORT_TIMEOUT
     }
 
     /// Returns the latest heartbeats of all nodes and processes.
@@ -203,6 +220,9 @@ impl LeaderController {
         // A leader that was paused or starved of CPU has missed heartbeats, so it must not declare nodes
         // dead.
         let was_stalled = now.duration_since(self.last_tick) > self.node_lease / 2;
+        if self.term != Some(term) || now.duration_since(self.last_tick) > PROCESS_REPORT_TIMEOUT {
+            self.listening_since = now;
+        }
         self.last_tick = now;
         if self.term != Some(term) || was_stalled {
             self.reset_timers(state, term, now);
@@ -266,12 +286,12 @@ impl LeaderController {
 
     /// Revokes the leases that `reset_timers` granted to nodes that had failed before.
     fn expire_silent_nodes(&mut self, now: Instant) {
-        if self.last_heartbeats.values().all(|heartbeat| heartbeat.has_reported) {
+        if self.last_heartbeats.values().all(|heartbeat| heartbeat.has_reported()) {
             return;
         }
 
         let silent = self.health.silent_nodes(self.elapsed_ms(now));
-        self.last_heartbeats.retain(|id, heartbeat| heartbeat.has_reported || !silent.contains(id));
+        self.last_heartbeats.retain(|id, heartbeat| heartbeat.has_reported() || !silent.contains(id));
     }
 
     fn track_new_nodes(&mut self, state: &ClusterState, now: Instant) {

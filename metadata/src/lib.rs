@@ -9,11 +9,12 @@
 //!
 //! The decisions are made by synchronous code that takes the time as an argument: `leader` tracks node
 //! liveness, [`health`] demotes faulty nodes, [`placement`] assigns replicas and primaries to nodes, `ruler_leases` distributes rule
-//! evaluation, and `scraper_leases` tracks the live scrapers. `service` runs them in a loop and implements
-//! the RPCs for the other roles. `raft` is the only module that uses openraft.
+//! evaluation, `scraper_leases` tracks the live scrapers, and `finalization_timer` ends the period in which an upgrade can be
+//! undone. `service` runs them in a loop and implements the RPCs for the other roles. `raft` is the only module that uses openraft.
 
 mod config;
 mod drain;
+mod finalization_timer;
 pub mod health;
 mod leader;
 mod metrics;

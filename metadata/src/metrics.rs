@@ -86,7 +86,7 @@ impl MemberMetrics {
             ),
             format_level: gauge(
                 "format_level",
-                "Highest format level that all metadata members and data nodes support",
+                "Format level of the cluster, which rises when an upgrade is finalized",
             ),
             rule_groups: gauge("rule_groups", "Rule groups of all tenants"),
             rulers: gauge("rulers", "Processes that evaluate rules"),
@@ -138,7 +138,7 @@ impl MemberMetrics {
             state.shards.iter().filter(|shard| count_live(&shard.in_sync) < state.min_insync as usize);
         self.shards_read_only.set(read_only.count() as i64);
 
-        self.format_level.set(i64::from(state.format_level.max(1)));
+        self.format_level.set(i64::from(state.format_level));
         self.rule_groups.set(state.rules.groups.len() as i64);
         self.rulers.set(state.rules.rulers.len() as i64);
         self.record_bytes.set(state.records.bytes(&NOTIFICATIONS) as i64);

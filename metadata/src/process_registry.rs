@@ -84,16 +84,20 @@ impl ProcessRegistry {
             address: heartbeat.address.clone(),
             heartbeat_age_ms: now.duration_since(*received_at).as_millis() as u64,
         };
-        let is_shown_elsewhere = |report: &pb::ProcessReport| {
-            let role = report.address.as_ref().map_or("", |address| &address.role);
-            matches!(role, "all" | "querier" | "metadata")
-        };
-        let mut reports: Vec<_> =
-            self.sessions.values().map(report).filter(|report| !is_shown_elsewhere(report)).collect();
+        let is_listed = |report: &pb::ProcessReport| report.address.as_ref().is_some_and(is_stateless);
+        let mut reports: Vec<_> = self.sessions.values().map(report).filter(is_listed).collect();
         let sort_key =
             |report: &pb::ProcessReport| report.address.clone().map(|address| (address.role, address.http));
         reports.sort_by_cached_key(sort_key);
         reports
+    }
+
+    /// Returns the display name and the highest supported format level of each ingester and proxy.
+    pub(crate) fn format_levels(&self) -> impl Iterator<Item = (String, u32)> {
+        self.heartbeats().filter_map(|heartbeat| {
+            let address = heartbeat.address.as_ref().filter(|address| is_stateless(address))?;
+            Some((format!("{} {}", address.role, address.http), heartbeat.format_level))
+        })
     }
 
     /// Returns the HTTP addresses of the processes that have disabled continuous inspection.
@@ -147,6 +151,11 @@ impl ProcessRegistry {
     pub(crate) fn heartbeats(&self) -> impl Iterator<Item = &pb::HeartbeatRequest> {
         self.sessions.values().map(|(_, heartbeat)| heartbeat)
     }
+}
+
+/// Returns whether a process is neither a data node nor a metadata member.
+fn is_stateless(address: &pb::NodeAddress) -> bool {
+    !matches!(address.role.as_str(), "all" | "querier" | "metadata")
 }
 
 /// Returns the distinct warnings of all heartbeats.

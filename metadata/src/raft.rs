@@ -128,10 +128,14 @@ impl RaftGroup {
         let config = Arc::new(config.validate().map_err(Error::internal)?);
 
         let log = log_store::LogStore::new(disk.clone());
-        let machine = state_machine::StateMachine::open(disk, states)?;
+        let machine = state_machine::StateMachine::open(disk, states.clone())?;
         let last_contact = network::LastContact::default();
-        let peers =
-            network::PeerFactory::new(dialer, identity.bootstrap.cluster_id.clone(), last_contact.clone());
+        let peers = network::PeerFactory::new(
+            dialer,
+            identity.bootstrap.cluster_id.clone(),
+            last_contact.clone(),
+            states.subscribe(),
+        );
 
         let raft = openraft::Raft::new(identity.member, config, peers, log, machine)
             .await
@@ -298,7 +302,7 @@ fn forward_error(forward: &ForwardToLeader<u64, BasicNode>) -> Error {
 }
 
 /// Returns the error that redirects a client to the leader. The leader's address must be the last word of the
-/// message, because clients of all versions parse it from there.
+/// message, because clients parse it from there.
 fn not_leader_error(address: Option<&str>) -> Error {
     let message = match address {
         Some(address) => format!("this metadata member is not the leader; the leader is {address}"),

@@ -5,6 +5,7 @@ mod batch;
 mod bootstrap;
 mod dead_node;
 mod demotion;
+mod finalization;
 mod format_level;
 mod handlers;
 mod identify;
@@ -29,11 +30,12 @@ use std::time::{Duration, Instant};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{Notify, mpsc, watch as channel};
 use tricord_metadata_client::{Dialer, TcpDialer};
-use tricord_routing::Demotion;
+use tricord_routing::{Demotion, PREVIOUS_FORMAT_LEVEL, check_cluster_level};
 use tricord_runtime::{Metrics, Shutdown, sleep_aligned};
 use tricord_wire::{Error, ErrorKind};
 
 use crate::config::Config;
+use crate::finalization_timer::FinalizationTimer;
 use crate::leader::LeaderController;
 use crate::metrics::MemberMetrics;
 use crate::raft::{MetaKey, RaftDb, RaftGroup, RaftTiming};
@@ -78,7 +80,7 @@ pub struct MetadataMember {
     command_queue: mpsc::Sender<batch::QueuedCommand>,
     /// `None` until the member has an identity.
     group: RwLock<Option<Arc<RaftGroup>>>,
-    /// Serializes bootstrap, membership changes and replication changes.
+    /// Serializes bootstrap, membership changes, replication changes, and the checkpoints and finalization of an upgrade.
     membership_lock: tokio::sync::Mutex<()>,
     /// Whether `min_insync` is about to be lowered. See the `replication` module.
     is_lowering_min_insync: AtomicBool,
@@ -88,6 +90,8 @@ pub struct MetadataMember {
     ruler_leases: Mutex<RulerLeaseManager>,
     scraper_leases: Mutex<ScraperLeases>,
     deletions: Mutex<tenant_deletion::DeletionProgress>,
+    /// The running time of an upgrade that is not finalized, and the term in which this member measured it.
+    finalization_timer: Mutex<Option<(u64, FinalizationTimer)>>,
     /// ID of the leader that was last logged, or 0 for none.
     logged_leader: AtomicU64,
     /// Wakes the leader loop.
@@ -129,6 +133,7 @@ pub async fn start(
         ruler_leases: Mutex::new(RulerLeaseManager::new(&config, Instant::now())),
         scraper_leases: Mutex::default(),
         deletions: Mutex::default(),
+        finalization_timer: Mutex::default(),
         logged_leader: AtomicU64::new(0),
         metrics: MemberMetrics::new(&deps.metrics),
         dialer: deps.dialer,
@@ -153,6 +158,7 @@ pub async fn start(
     member.check_not_a_copy().await?;
     tokio::spawn(member.clone().run_leader_loop());
     tokio::spawn(member.clone().run_deletions());
+    tokio::spawn(member.clone().run_finalization_timer());
     tokio::spawn(member.disk.clone().compact_after_purges(member.shutdown.clone()));
     tokio::spawn(member.clone().run_snapshots());
     tokio::spawn(member.clone().run_batch_writer(queued_commands));
@@ -181,11 +187,11 @@ impl MetadataMember {
     /// A user-facing reason why the member is not ready.
     pub fn readiness(&self) -> Result<(), String> {
         let group = self.require_group().map_err(|error| error.message)?;
-        if !self.state().is_bootstrapped() {
-            return Err("the cluster is being created".to_owned());
+        let state = self.state();
+        if state.is_bootstrapped() && !group.leader_status().has_leader {
+            return Err("no leader is known".to_owned());
         }
-        let has_leader = group.leader_status().has_leader;
-        if has_leader { Ok(()) } else { Err("no leader is known".to_owned()) }
+        check_serving(&state).map_err(|error| error.message)
     }
 
     /// Returns the state that this member has applied. It may lag the leader's state.
@@ -227,13 +233,11 @@ impl MetadataMember {
         self.group().ok_or_else(|| self.no_cluster_error())
     }
 
-    /// Returns the Raft group if this member is the leader and the cluster is bootstrapped.
+    /// Returns the Raft group if this member is the leader and may serve clients.
     fn require_leader(&self) -> Result<Arc<RaftGroup>, Error> {
         let group = self.require_group()?;
         group.require_leader()?;
-        if !self.state().is_bootstrapped() {
-            return Err(Error::new(ErrorKind::Unavailable, "the cluster is being created"));
-        }
+        check_serving(&self.state())?;
         Ok(group)
     }
 
@@ -286,7 +290,7 @@ impl MetadataMember {
         let state = self.state();
         self.config.auto_init
             && state.nodes.len() == 1
-            && state.format_level >= tricord_routing::FORMAT_LEVEL
+            && state.format_level >= PREVIOUS_FORMAT_LEVEL
             && state.shards.iter().all(|shard| shard.primary.is_some_and(|node| state.is_alive(node)))
             && self.group().is_some_and(|group| group.members().len() == 1)
     }
@@ -328,18 +332,20 @@ impl MetadataMember {
         self.metrics.update_members(members.len(), members.iter().filter(is_unresponsive).count());
         self.metrics.setting_conflicts.set(self.controller.lock().processes.setting_conflicts().len() as i64);
 
-        let commands = if state.is_bootstrapped() {
+        let commands = if !state.is_bootstrapped() {
+            let identity = group.identity();
+            let recovery = identity.recovery.clone().map(MetadataCommand::Recover);
+            vec![recovery.unwrap_or_else(|| MetadataCommand::Bootstrap(identity.bootstrap.clone()))]
+        } else if state.format_level < PREVIOUS_FORMAT_LEVEL {
+            // Processes that need a lower level are refused, so there is nothing to wait for.
+            vec![MetadataCommand::FormatLevel(PREVIOUS_FORMAT_LEVEL)]
+        } else {
             let mut commands = self.controller.lock().tick(&state, status.term, Instant::now());
-            commands.extend(self.format_level_upgrade(&group, &state));
             let mut ruler_leases = self.ruler_leases.lock();
             // Read the state again, because a concurrent lease request may already have given the lease
             // manager a newer state.
             commands.extend(ruler_leases.tick(&self.state(), status.term, Instant::now()));
             commands
-        } else {
-            let identity = group.identity();
-            let recovery = identity.recovery.clone().map(MetadataCommand::Recover);
-            vec![recovery.unwrap_or_else(|| MetadataCommand::Bootstrap(identity.bootstrap.clone()))]
         };
 
         for command in commands {
@@ -353,6 +359,15 @@ impl MetadataMember {
             self.wake.notify_one();
         }
     }
+}
+
+/// Fails until the cluster exists and has at least the format level of the previous release. Clients therefore neither see nor
+/// change a state that follows older rules. A leader that runs this release raises the level before it does anything else.
+fn check_serving(state: &ClusterState) -> Result<(), Error> {
+    if !state.is_bootstrapped() {
+        return Err(Error::new(ErrorKind::Unavailable, "the cluster is being created"));
+    }
+    check_cluster_level(state.format_level).map_err(|message| Error::new(ErrorKind::Unavailable, message))
 }
 
 /// Logs the commands that are relevant to operators.
@@ -387,12 +402,7 @@ fn log_command(command: &MetadataCommand, state: &ClusterState) {
                 }
             }
         }
-        MetadataCommand::FormatLevel(level) => {
-            tracing::info!(
-                level,
-                "all metadata members and data nodes are upgraded; raising the format level"
-            );
-        }
+        MetadataCommand::FormatLevel(level) => tracing::info!(level, "raising the format level"),
         MetadataCommand::Rulers(assignment) => {
             tracing::info!(rulers = assignment.rulers.len(), "redistributing rule evaluation");
         }

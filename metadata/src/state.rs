@@ -23,7 +23,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use tricord_model::{Epoch, NodeId, ShardId, TenantOverrides, TokenCredentials};
 use tricord_routing::{
-    NodeInfo, NodeRole, RestoreState, ShardConfig, ShardMap, TenantDeletions, TenantWriteRules,
+    FORMAT_LEVEL, NodeInfo, NodeRole, PREVIOUS_FORMAT_LEVEL, RestoreState, ShardConfig, ShardMap,
+    TenantDeletions, TenantWriteRules,
 };
 use tricord_wire::ErrorKind;
 
@@ -36,17 +37,16 @@ pub use recover::RecoveryParams;
 pub use rules::{RuleGroupChange, RuleState, RulerAssignment, RulerInfo};
 pub use tenant_deletion::DeletionChange;
 
-/// The newest version of the state format. Add a version when older releases can no longer read the state.
-pub const SCHEMA_VERSION: u32 = schema_version_at(tricord_routing::FORMAT_LEVEL);
-/// The state format that every release reads.
-const INITIAL_SCHEMA_VERSION: u32 = 1;
+/// The newest version of the state format. A release refuses a directory with a newer version than its own.
+pub const SCHEMA_VERSION: u32 = schema_version_at(FORMAT_LEVEL);
 
-/// Returns the version of the state format at a format level. Members that support the level can read that version.
+/// Returns the version of the state format that a cluster at `format_level` stores.
 pub(crate) const fn schema_version_at(format_level: u32) -> u32 {
     match format_level {
-        ..=5 => INITIAL_SCHEMA_VERSION,
-        6 => 2,
-        7.. => 3,
+        // A release older than 0.3.0 may still lead this member, and must be able to reopen its directory.
+        ..PREVIOUS_FORMAT_LEVEL => 1,
+        PREVIOUS_FORMAT_LEVEL => 3,
+        _ => 4,
     }
 }
 
@@ -67,6 +67,9 @@ pub struct BootstrapParams {
     /// See [`ShardMap::derives_instances`].
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub derives_instances: bool,
+    /// The cluster's first format level. It is unset if an initial member runs release 0.3.0, which ignores this field.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub format_level: Option<u32>,
 }
 
 /// A registered process.
@@ -118,7 +121,7 @@ pub struct ClusterState {
     /// The tenants whose deletion is scheduled, running or finished.
     #[serde(default, skip_serializing_if = "TenantDeletions::is_empty")]
     pub tenant_deletions: TenantDeletions,
-    /// Highest format level that all members and data nodes support; 0 means level 1.
+    /// The cluster's format level. Members serve no clients until it is at least that of the previous release.
     #[serde(default)]
     pub format_level: u32,
     /// Authentication tokens that all processes accept.
@@ -141,7 +144,7 @@ pub struct ClusterState {
 impl Default for ClusterState {
     fn default() -> Self {
         Self {
-            schema: INITIAL_SCHEMA_VERSION,
+            schema: schema_version_at(0),
             version: 0,
             cluster_id: String::new(),
             replicas: 0,
@@ -197,6 +200,11 @@ impl ClusterState {
     #[must_use]
     pub fn is_bootstrapped(&self) -> bool {
         !self.cluster_id.is_empty()
+    }
+
+    /// Returns true if the previous release can no longer run the cluster.
+    pub(crate) fn is_finalized(&self) -> bool {
+        self.format_level >= FORMAT_LEVEL
     }
 
     /// Returns the nodes whose role stores shards.
@@ -316,6 +324,7 @@ impl ClusterState {
         self.replicas = bootstrap.replicas;
         self.min_insync = bootstrap.min_insync;
         self.derives_instances = bootstrap.derives_instances;
+        self.format_level = bootstrap.format_level.unwrap_or(self.format_level);
         self.shards = (0..bootstrap.shards).map(unplaced).collect();
         self.target_nodes = vec![Vec::new(); bootstrap.shards as usize];
         self.next_member = bootstrap.members.len() as u64 + 1;

@@ -18,7 +18,7 @@ struct Fixture {
 
 impl Fixture {
     fn new() -> Self {
-        let mut state = ClusterState { format_level: Demotion::FORMAT_LEVEL, ..ClusterState::default() };
+        let mut state = ClusterState::default();
         for number in 1..=3 {
             let (rpc, http, zone, version) = Default::default();
             let info = NodeInfo {

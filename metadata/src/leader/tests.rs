@@ -14,20 +14,25 @@ struct Fixture {
 }
 
 impl Fixture {
-    /// Creates a cluster with three data nodes, three replicas per shard and a node lease of three seconds.
+    /// Creates a cluster with three data nodes, three replicas per shard, a node lease of three seconds and no demotions.
     fn new() -> Self {
         let now = Instant::now();
         let mut state = ClusterState::default();
         let bootstrap = BootstrapParams {
             cluster_id: "c".into(),
             derives_instances: true,
+            format_level: None,
             shards: 6,
             replicas: 3,
             min_insync: 2,
             members: vec!["m:1".into()],
         };
         state.apply(MetadataCommand::Bootstrap(bootstrap));
-        let config = Config { node_lease: HumanDuration::from_secs(3), ..Config::default() };
+        let config = Config {
+            node_lease: HumanDuration::from_secs(3),
+            demotion_latency: HumanDuration::ZERO,
+            ..Config::default()
+        };
         let mut fixture = Self { state, controller: LeaderController::new(&config, now), now };
         for _ in 0..3 {
             fixture.join(NodeRole::Querier);
@@ -170,6 +175,38 @@ fn stalled_leader_marks_no_node_dead() {
     fixture.now += Duration::from_secs(60);
     fixture.tick(1);
     assert_eq!(fixture.live_nodes(), [1, 2, 3]);
+}
+
+#[test]
+fn format_level_of_a_node_is_known_only_from_a_current_heartbeat() {
+    let Fixture { state, mut controller, now } = Fixture::new();
+    let node = NodeId(1);
+    let heartbeat = HeartbeatRequest { format_level: 8, ..Default::default() };
+    controller.on_heartbeat(node, heartbeat.clone(), now);
+    assert_eq!(controller.format_level(node, now), Some(8));
+
+    let later = now + Duration::from_secs(60);
+    controller.tick(&state, 1, later);
+    assert_eq!(controller.format_level(node, later), None, "a renewed lease is no report");
+
+    controller.on_register(node, later);
+    assert_eq!(controller.format_level(node, now), None, "the node may have restarted with another release");
+
+    controller.on_heartbeat(node, HeartbeatRequest { leaving: true, ..heartbeat }, later);
+    assert_eq!(controller.format_level(node, now), None);
+}
+
+#[test]
+fn new_or_resumed_leader_waits_for_the_heartbeats_of_all_processes() {
+    let mut fixture = Fixture::new();
+    fixture.advance(6_000, &[1, 2, 3], 1);
+    assert!(!fixture.controller.knows_all_processes(1));
+    fixture.advance(2_000, &[1, 2, 3], 1);
+    assert!(fixture.controller.knows_all_processes(1) && !fixture.controller.knows_all_processes(2));
+
+    fixture.now += Duration::from_secs(60);
+    fixture.tick(1);
+    assert!(!fixture.controller.knows_all_processes(1));
 }
 
 #[test]

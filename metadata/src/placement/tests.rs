@@ -12,6 +12,7 @@ pub(crate) fn cluster(shards: u32, replicas: u32, min_insync: u32, zones: &[&str
     let bootstrap = BootstrapParams {
         cluster_id: "c".into(),
         derives_instances: true,
+        format_level: None,
         shards,
         replicas,
         min_insync,

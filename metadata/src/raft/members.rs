@@ -59,12 +59,16 @@ impl RaftGroup {
             .map(|(contact_time, _)| contact_time.elapsed().as_millis() as u64)
     }
 
-    /// Returns the highest format level that `member` supports, or `None` if it has not responded yet.
-    pub(crate) fn format_level(&self, member: u64) -> Option<u32> {
+    /// Returns the highest format level that `member` supports, if it has responded at or after `since`.
+    pub(crate) fn format_level(&self, member: u64, since: Instant) -> Option<u32> {
         if member == self.identity.member {
             return Some(FORMAT_LEVEL);
         }
-        self.last_contact.lock().get(&member).map(|(_, level)| *level)
+        self.last_contact
+            .lock()
+            .get(&member)
+            .filter(|(contact, _)| *contact >= since)
+            .map(|(_, level)| *level)
     }
 
     /// Adds a member as a learner, waits for it to catch up, and makes it a voter. If `replaces` is set, that

@@ -1,6 +1,6 @@
 //! Sends Raft messages to other members through the metadata service's `Raft` RPC. Each message names its
 //! cluster and recipient, so that a new member at the address of a lost one never accepts the old member's
-//! messages.
+//! messages. The responses of a member whose release is too old for the cluster are discarded, so it counts for no quorum.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,12 +18,15 @@ use openraft::{BasicNode, MessageSummary};
 use parking_lot::Mutex;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use tokio::sync::watch;
 use tricord_metadata_client::Dialer;
+use tricord_routing::{FORMAT_LEVEL, check_peer_level};
 use tricord_wire::proto::metadata::RaftRequest;
 use tricord_wire::proto::metadata::raft_request::Kind;
 use tricord_wire::{Error, ErrorKind, Metadata};
 
 use super::TypeConfig;
+use crate::state::ClusterState;
 
 /// Delay before retrying an unreachable member.
 const RETRY_BACKOFF: std::time::Duration = std::time::Duration::from_millis(200);
@@ -39,14 +42,20 @@ pub(crate) struct PeerFactory {
     dialer: Arc<dyn Dialer>,
     cluster_id: String,
     last_contact: LastContact,
+    states: watch::Receiver<Arc<ClusterState>>,
     /// The address and the connection of each member. Raft requests a new client for every vote and linearizable read,
     /// whose timeout leaves no time for a TLS handshake on a busy or distant host.
     connections: BTreeMap<u64, (String, Arc<dyn Metadata>)>,
 }
 
 impl PeerFactory {
-    pub(super) fn new(dialer: Arc<dyn Dialer>, cluster_id: String, last_contact: LastContact) -> Self {
-        Self { dialer, cluster_id, last_contact, connections: BTreeMap::new() }
+    pub(super) fn new(
+        dialer: Arc<dyn Dialer>,
+        cluster_id: String,
+        last_contact: LastContact,
+        states: watch::Receiver<Arc<ClusterState>>,
+    ) -> Self {
+        Self { dialer, cluster_id, last_contact, states, connections: BTreeMap::new() }
     }
 
     fn connect(&mut self, target: u64, address: &str) -> Result<Arc<dyn Metadata>, Error> {
@@ -63,9 +72,12 @@ impl PeerFactory {
 /// Raft client for one other member.
 pub(crate) struct PeerClient {
     target: u64,
+    /// The member's name in error messages.
+    name: String,
     cluster_id: String,
     client: Result<Arc<dyn Metadata>, Error>,
     last_contact: LastContact,
+    states: watch::Receiver<Arc<ClusterState>>,
 }
 
 impl RaftNetworkFactory<TypeConfig> for PeerFactory {
@@ -74,9 +86,11 @@ impl RaftNetworkFactory<TypeConfig> for PeerFactory {
     async fn new_client(&mut self, target: u64, node: &BasicNode) -> PeerClient {
         PeerClient {
             target,
+            name: format!("metadata member {target} ({})", node.addr),
             cluster_id: self.cluster_id.clone(),
             client: self.connect(target, &node.addr),
             last_contact: self.last_contact.clone(),
+            states: self.states.clone(),
         }
     }
 }
@@ -84,6 +98,19 @@ impl RaftNetworkFactory<TypeConfig> for PeerFactory {
 type PeerError<E = openraft::error::Infallible> = RPCError<u64, BasicNode, RaftError<u64, E>>;
 
 impl PeerClient {
+    /// Records a response of the member. Fails if its format level is too low for the cluster.
+    fn record_contact(&self, level: u32) -> Result<(), Error> {
+        let previous = self.last_contact.lock().insert(self.target, (Instant::now(), level));
+        let cluster_level = self.states.borrow().format_level;
+        let Err(message) = check_peer_level(&self.name, level, cluster_level) else { return Ok(()) };
+
+        let error = Error::new(ErrorKind::Invalid, message);
+        if previous.is_none_or(|(_, previous_level)| previous_level != level) {
+            tracing::error!(%error, "ignoring a metadata member");
+        }
+        Err(error)
+    }
+
     async fn send<Q, A, E>(&self, kind: Kind, message: &Q, option: &RPCOption) -> Result<A, PeerError<E>>
     where
         Q: Serialize,
@@ -98,6 +125,7 @@ impl PeerClient {
             cluster_id: self.cluster_id.clone(),
             to_member: self.target,
             body: body.into(),
+            format_level: FORMAT_LEVEL,
         };
 
         let response = match tokio::time::timeout(option.hard_ttl(), client.raft(request)).await {
@@ -113,7 +141,8 @@ impl PeerClient {
             return Err(RPCError::Unreachable(Unreachable::new(&Error::new(ErrorKind::Invalid, message))));
         }
 
-        self.last_contact.lock().insert(self.target, (Instant::now(), response.format_level));
+        self.record_contact(response.format_level)
+            .map_err(|error| RPCError::Unreachable(Unreachable::new(&error)))?;
         let result: Result<A, RaftError<u64, E>> = serde_json::from_slice(&response.body)
             .map_err(|error| RPCError::Network(NetworkError::new(&error)))?;
         result.map_err(|error| RPCError::RemoteError(RemoteError::new(self.target, error)))
@@ -175,7 +204,9 @@ mod tests {
 
     #[tokio::test]
     async fn clients_share_a_connection_until_the_address_changes() {
-        let mut factory = PeerFactory::new(Arc::new(TcpDialer), String::new(), LastContact::default());
+        let (_, states) = watch::channel(Arc::default());
+        let mut factory =
+            PeerFactory::new(Arc::new(TcpDialer), String::new(), LastContact::default(), states);
         let mut connect =
             async |address: &str| factory.new_client(2, &BasicNode::new(address)).await.client.unwrap();
 

@@ -179,7 +179,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             });
         }
 
-        // An older release checks the schema only in the stored snapshot. Without a new one, it would start
+        // The previous release checks the schema only in the stored snapshot. Without a new one, it would start
         // and then drop the fields that it does not know, or report newer log entries as corrupt.
         let state = &mut self.applied.state;
         let schema = schema_version_at(state.format_level);

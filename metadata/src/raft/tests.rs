@@ -41,6 +41,7 @@ fn bootstrap() -> BootstrapParams {
     BootstrapParams {
         cluster_id: "c".into(),
         derives_instances: true,
+        format_level: None,
         shards: 4,
         replicas: 1,
         min_insync: 1,
@@ -84,11 +85,20 @@ async fn stored_snapshot_has_the_new_schema_once_the_format_level_allows_it() {
     machine.get_snapshot_builder().await.build_snapshot().await.unwrap();
     assert_eq!(read_stored_schema(&mut machine).await, 1);
 
-    machine.apply([command_entry(3, MetadataCommand::FormatLevel(6))]).await.unwrap();
-    assert_eq!(read_stored_schema(&mut machine).await, 2);
-
-    machine.apply([command_entry(4, MetadataCommand::FormatLevel(7))]).await.unwrap();
+    machine.apply([command_entry(3, MetadataCommand::FormatLevel(7))]).await.unwrap();
     assert_eq!(read_stored_schema(&mut machine).await, 3);
+
+    machine.apply([command_entry(4, MetadataCommand::FormatLevel(8))]).await.unwrap();
+    assert_eq!(read_stored_schema(&mut machine).await, 4);
+}
+
+#[tokio::test]
+async fn new_cluster_stores_its_schema_with_its_first_entry() {
+    let dir = tempfile::tempdir().unwrap();
+    let (_, mut machine) = open(dir.path());
+    let params = BootstrapParams { format_level: Some(8), ..bootstrap() };
+    machine.apply([command_entry(1, MetadataCommand::Bootstrap(params))]).await.unwrap();
+    assert_eq!(read_stored_schema(&mut machine).await, 4);
 }
 
 async fn read_stored_schema(machine: &mut StateMachine) -> serde_json::Value {

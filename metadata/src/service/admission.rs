@@ -2,7 +2,7 @@
 
 use std::net::SocketAddr;
 
-use tricord_routing::{NodeInfo, NodeRole};
+use tricord_routing::{NodeInfo, NodeRole, PREVIOUS_FORMAT_LEVEL};
 use tricord_wire::{Error, ErrorKind};
 
 use super::MetadataMember;
@@ -39,9 +39,10 @@ impl MetadataMember {
         }
 
         let others = self.config.configured_members.iter().filter(|address| *address != advertise);
-        let requests = others.map(|address| async move { (address, self.identify(address).await) });
+        let requests = others
+            .map(|address| async move { (address, self.identify(address, PREVIOUS_FORMAT_LEVEL).await) });
         for (address, peer) in futures::future::join_all(requests).await {
-            if let Ok(PeerIdentity::Member { member, cluster_id, .. }) = peer
+            if let Ok((PeerIdentity::Member { member, cluster_id, .. }, _)) = peer
                 && member == local.member
                 && cluster_id == local.bootstrap.cluster_id
             {

@@ -9,11 +9,8 @@ use tricord_runtime::GaugeGuard;
 use tricord_wire::{Error, ErrorKind};
 
 use super::MetadataMember;
-use crate::raft::RaftGroup;
 use crate::state::{CommandReply, MetadataCommand};
 
-/// The format level from which all members can apply [`MetadataCommand::Batch`].
-const BATCH_FORMAT_LEVEL: u32 = 6;
 /// Maximum number of commands in a Raft entry.
 const MAX_BATCH_COMMANDS: usize = 512;
 /// Maximum number of waiting commands. It allows two for each shard of the largest cluster.
@@ -27,16 +24,8 @@ pub(super) struct QueuedCommand {
 }
 
 impl MetadataMember {
-    /// Like [`RaftGroup::write`], but the command may share a Raft entry with others.
-    pub(super) async fn write_batched(
-        &self,
-        group: &RaftGroup,
-        command: MetadataCommand,
-    ) -> Result<CommandReply, Error> {
-        if self.state().format_level < BATCH_FORMAT_LEVEL {
-            return group.write(command).await;
-        }
-
+    /// Like [`RaftGroup::write`](crate::raft::RaftGroup::write), but the command may share a Raft entry with others.
+    pub(super) async fn write_batched(&self, command: MetadataCommand) -> Result<CommandReply, Error> {
         let stopping = || Error::new(ErrorKind::Unavailable, "this metadata member is shutting down");
         let (reply, receiver) = oneshot::channel();
         let queued =

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use tokio::time::timeout;
 use tricord_metadata_client::convert;
+use tricord_routing::{FORMAT_LEVEL, PREVIOUS_FORMAT_LEVEL};
 use tricord_wire::proto::metadata::raft_request::Kind;
 use tricord_wire::proto::metadata::{InitRequest, RaftRequest};
 use tricord_wire::{Error, ErrorKind};
@@ -135,7 +136,7 @@ impl MetadataMember {
             match self.bootstrap_cluster(request.clone()).await {
                 // The leader loop logs the new cluster.
                 Ok(_) => return,
-                Err(error) if error.kind == ErrorKind::Conflict => {
+                Err(error) if matches!(error.kind, ErrorKind::Conflict | ErrorKind::Invalid) => {
                     return tracing::warn!(%error, "not creating a cluster");
                 }
                 Err(error) => tracing::debug!(%error, "cannot create the cluster yet"),
@@ -164,6 +165,7 @@ impl MetadataMember {
             min_insync: request.min_insync,
             members: request.members,
             derives_instances: true,
+            format_level: None,
         };
         if let Some(recovery) = &recovery {
             bootstrap.cluster_id.clone_from(&recovery.cluster_id);
@@ -186,8 +188,12 @@ impl MetadataMember {
             (bootstrap, recovery) = (existing.bootstrap.clone(), existing.recovery.clone());
         }
 
+        let lowest_level = self.check_peer_identities(&bootstrap, recovery.as_ref(), local_index).await?;
+        if self.group().is_none() && recovery.is_none() && lowest_level == FORMAT_LEVEL {
+            bootstrap.format_level = Some(FORMAT_LEVEL);
+        }
+
         let identity = |index| MemberIdentity::initial(index, &bootstrap, recovery.as_ref());
-        self.check_peer_identities(&identity, local_index).await?;
         let group = self.adopt_identity(identity(local_index)).await?;
         for (index, address) in
             bootstrap.members.iter().enumerate().filter(|(index, _)| *index != local_index)
@@ -199,48 +205,53 @@ impl MetadataMember {
         self.wait_bootstrapped().await
     }
 
-    /// Fails if a listed member is unreachable or belongs to another cluster. `identity` returns the intended
-    /// identity of the member at an index.
+    /// Returns the highest format level that all listed members support. Fails if one of them is unreachable, runs a release that
+    /// is too old, or belongs to another cluster.
     async fn check_peer_identities(
         &self,
-        identity: &impl Fn(usize) -> MemberIdentity,
+        bootstrap: &BootstrapParams,
+        recovery: Option<&RecoveryParams>,
         local_index: usize,
-    ) -> Result<(), Error> {
+    ) -> Result<u32, Error> {
         if self.group().is_none() {
-            self.wait_for_foreign_calls(identity(local_index).bootstrap.members.len() == 1).await;
+            self.wait_for_foreign_calls(bootstrap.members.len() == 1).await;
         }
 
-        let MemberIdentity { bootstrap, recovery, .. } = identity(local_index);
+        let identity = |index| MemberIdentity::initial(index, bootstrap, recovery);
+        let cluster_level = recovery.map_or(bootstrap.format_level, |recovery| recovery.import_format_level);
+        let cluster_level = cluster_level.unwrap_or(PREVIOUS_FORMAT_LEVEL);
         // During a recovery, calls from processes of the recovered cluster are expected.
         let is_being_recovered =
             |caller_cluster: &str| recovery.is_some() && caller_cluster == bootstrap.cluster_id;
 
         let others = bootstrap.members.iter().enumerate().filter(|(index, _)| *index != local_index);
-        let requests =
-            others.map(|(index, address)| async move { (index, address, self.identify(address).await) });
+        let requests = others.map(|(index, address)| async move {
+            (index, address, self.identify(address, cluster_level).await)
+        });
         let responses = futures::future::join_all(requests).await;
 
-        for (index, address, peer) in &responses {
+        for (index, address, response) in &responses {
+            let Ok((peer, _)) = response else { continue };
             let message = match peer {
-                Ok(PeerIdentity::Member { member, cluster_id, .. })
+                PeerIdentity::Member { member, cluster_id, .. }
                     if (*member, cluster_id) == (identity(*index).member, &bootstrap.cluster_id) =>
                 {
                     continue;
                 }
-                Ok(PeerIdentity::Member { unused: true, .. }) if recovery.is_some() => continue,
-                Ok(PeerIdentity::Member { member, cluster_id, bootstrapped: true, .. }) => {
+                PeerIdentity::Member { unused: true, .. } if recovery.is_some() => continue,
+                PeerIdentity::Member { member, cluster_id, bootstrapped: true, .. } => {
                     let hint = self.lost_disk_hint().map(|hint| format!("; {hint}")).unwrap_or_default();
                     format!("cluster {cluster_id} already exists: {address} is member {member} of it{hint}")
                 }
-                Ok(PeerIdentity::Member { cluster_id, .. }) => format!(
+                PeerIdentity::Member { cluster_id, .. } => format!(
                     "{address} reports an unfinished earlier attempt to create cluster {cluster_id}; \
                      repeat it with the same member listed first, or empty the metadata directories"
                 ),
-                Ok(PeerIdentity::LostDisk(cluster_id)) if !is_being_recovered(cluster_id) => format!(
+                PeerIdentity::LostDisk(cluster_id) if !is_being_recovered(cluster_id) => format!(
                     "cluster {cluster_id} already exists and expects a member at {address}, whose \
                      directory is empty; run `tricord cluster replace` or `tricord cluster join`"
                 ),
-                Ok(PeerIdentity::LostDisk(_) | PeerIdentity::Empty) | Err(_) => continue,
+                PeerIdentity::LostDisk(_) | PeerIdentity::Empty => continue,
             };
             return Err(Error::new(ErrorKind::Conflict, message));
         }
@@ -254,7 +265,9 @@ impl MetadataMember {
                 format!("cluster {caller_cluster} already exists: {hint}"),
             ));
         }
-        responses.into_iter().try_for_each(|(.., peer)| peer.map(|_| ()))
+        responses
+            .into_iter()
+            .try_fold(FORMAT_LEVEL, |lowest, (.., response)| response.map(|(_, level)| level.min(lowest)))
     }
 
     fn check_not_bootstrapped(
@@ -274,6 +287,7 @@ impl MetadataMember {
         let requested_params = BootstrapParams {
             cluster_id: existing.cluster_id.clone(),
             derives_instances: existing.derives_instances,
+            format_level: existing.format_level,
             ..requested_params.clone()
         };
         // Compare the shards too: if the old group was running in the meantime, the in-sync sets may have
@@ -299,6 +313,7 @@ impl MetadataMember {
             cluster_id: identity.bootstrap.cluster_id.clone(),
             to_member: identity.member,
             body: serde_json::to_vec(identity).map_err(Error::internal)?.into(),
+            ..Default::default()
         };
 
         let client = self.dialer.metadata(address)?;

@@ -11,7 +11,6 @@ impl MetadataMember {
     /// Demotes a node until an operator readmits it, or ends any demotion if `undo` is set.
     pub(super) async fn demote_manually(&self, node: NodeId, undo: bool) -> Result<(), Error> {
         let group = self.require_leader()?;
-        self.require_level(&group, Demotion::FORMAT_LEVEL)?;
 
         let state = self.state();
         if !state.nodes.contains_key(&node) {

@@ -1,109 +1,96 @@
-//! The cluster's format level: the highest level that all metadata members and data nodes support. Processes
-//! can be upgraded in any order, because a new format is used only after all of them can read it.
+//! The format levels that the processes of the cluster report, and the refusal of those whose release is too old.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use futures::future::join_all;
-use tokio::time::timeout;
-use tricord_routing::FORMAT_LEVEL;
-use tricord_wire::proto::metadata::raft_request::Kind;
+use tricord_routing::{FORMAT_LEVEL, PREVIOUS_FORMAT_LEVEL, check_peer_level};
+use tricord_wire::proto::metadata as pb;
 use tricord_wire::{Error, ErrorKind};
 
-use super::MetadataMember;
+use super::{LIVENESS_TIMEOUT_MS, MetadataMember};
+use crate::finalization_timer::ClusterVersions;
 use crate::raft::RaftGroup;
-use crate::state::{ClusterState, MetadataCommand};
+use crate::state::ClusterState;
 
-/// Well below the time for which a client waits for one member.
-const VERSION_PROBE_TIMEOUT: Duration = Duration::from_millis(500);
+/// Stands for the level of a process that is known only to predate the previous release.
+pub(super) const UNSUPPORTED_FORMAT_LEVEL: u32 = 0;
 
-/// The display name of a member or data node, and its highest supported format level if it has reported one.
-type NodeFormatLevel = (String, Option<u32>);
+/// The display name of each process, and its highest supported format level if that is known.
+pub(super) struct ReportedLevels(Vec<(String, Option<u32>)>);
 
-impl MetadataMember {
-    fn reported_format_levels(&self, group: &RaftGroup, state: &ClusterState) -> Vec<NodeFormatLevel> {
-        let members = group.members().into_iter();
-        let members = members
-            .map(|(id, address, _)| (format!("metadata member {id} ({address})"), group.format_level(id)));
-        let controller = self.controller.lock();
-        let nodes = state
-            .data_nodes()
-            .map(|node| (format!("data node {} ({})", node.id, node.rpc), controller.format_level(node.id)));
-        members.chain(nodes).collect()
+impl ReportedLevels {
+    pub(super) fn versions(&self) -> ClusterVersions {
+        let mut levels = self.0.iter().map(|(_, level)| *level);
+        if levels.clone().flatten().any(|level| level < FORMAT_LEVEL) {
+            ClusterVersions::Mixed
+        } else if levels.any(|level| level.is_none()) {
+            ClusterVersions::Unknown
+        } else {
+            ClusterVersions::Upgraded
+        }
     }
 
-    /// Returns a command that raises the format level if all members and data nodes support a higher one.
-    pub(super) fn format_level_upgrade(
-        &self,
-        group: &RaftGroup,
-        state: &ClusterState,
-    ) -> Option<MetadataCommand> {
-        if state.format_level >= FORMAT_LEVEL || !state.is_bootstrapped() {
-            return None;
-        }
-        let min_level = self
-            .reported_format_levels(group, state)
-            .into_iter()
-            .map(|(_, level)| level.unwrap_or(0))
-            .min()?;
-        (min_level > state.format_level).then_some(MetadataCommand::FormatLevel(min_level))
-    }
-
-    /// Returns a user-facing description of each member or data node that prevents the use of the newest
-    /// format level.
-    pub(super) fn upgrade_blockers(&self, group: &RaftGroup, state: &ClusterState) -> Vec<String> {
-        if state.format_level >= FORMAT_LEVEL {
-            return Vec::new();
-        }
-        let describe = |(name, level): NodeFormatLevel| match level {
+    /// Describes each process that prevents the finalization of an upgrade.
+    pub(super) fn upgrade_blockers(&self) -> Vec<String> {
+        let describe = |(name, level): &(String, Option<u32>)| match level {
             Some(FORMAT_LEVEL..) => None,
             Some(_) => Some(format!("{name} runs an older version")),
             None => Some(format!("{name} has not reported its version")),
         };
-        self.reported_format_levels(group, state).into_iter().filter_map(describe).collect()
+        self.0.iter().filter_map(describe).collect()
     }
 
-    /// Fails if a running member does not know pushed groups. It would keep them when their tenant is deleted, and so diverge
-    /// from the others. A format level would prevent a rollback, and a member that is down must not block heartbeats.
-    pub(super) async fn require_pushed_groups(&self, group: &RaftGroup) -> Result<(), Error> {
-        let addresses = group.other_members();
-        let mut probes = Vec::new();
-        for address in &addresses {
-            probes.push(timeout(VERSION_PROBE_TIMEOUT, self.send_probe(address, Kind::Who)));
-        }
+    /// Describes each process whose release is too old for a cluster at `cluster_level`.
+    pub(super) fn refusals(&self, cluster_level: u32) -> impl Iterator<Item = String> {
+        self.0.iter().filter_map(move |(name, level)| check_peer_level(name, (*level)?, cluster_level).err())
+    }
+}
 
-        for (address, response) in addresses.iter().zip(join_all(probes).await) {
-            if matches!(response, Ok(Ok(member)) if member.member != 0 && !member.knows_pushed_groups) {
-                let message = format!("metadata member {address} runs an older version");
-                return Err(Error::new(ErrorKind::Invalid, message));
-            }
-        }
-        Ok(())
+impl MetadataMember {
+    /// Refuses a caller whose highest supported format level is too low for the cluster.
+    pub(super) fn check_peer(&self, name: &str, level: u32) -> Result<(), Error> {
+        check_peer_level(name, level, self.state().format_level)
+            .map_err(|message| Error::new(ErrorKind::Invalid, message))
     }
 
-    /// Fails until the cluster has format level 2. Call this before writing a command that older versions
-    /// cannot read.
-    pub(super) fn require_level_2(&self, group: &RaftGroup) -> Result<(), Error> {
-        self.require_level(group, 2)
+    /// Returns the time within which a running member or data node reports its level.
+    pub(super) fn report_timeout(&self) -> Duration {
+        Duration::from_millis(self.config.node_lease.as_millis().max(LIVENESS_TIMEOUT_MS))
     }
 
-    /// Fails until all metadata members and data nodes support format level `level`.
-    pub(super) fn require_level(&self, group: &RaftGroup, level: u32) -> Result<(), Error> {
-        let state = self.state();
-        if state.format_level >= level {
-            return Ok(());
-        }
-        match self.upgrade_blockers(group, &state).as_slice() {
-            [] => Err(Error::new(
-                ErrorKind::Unavailable,
-                "the cluster is about to raise its format level; retry shortly",
-            )),
-            blockers => Err(Error::new(
-                ErrorKind::Conflict,
-                format!(
-                    "this operation requires all metadata members and data nodes to be upgraded: {}",
-                    blockers.join(", ")
-                ),
-            )),
-        }
+    /// Returns the levels of the processes that seem to be running.
+    pub(super) fn current_format_levels(&self, group: &RaftGroup, state: &ClusterState) -> ReportedLevels {
+        let since = Instant::now().checked_sub(self.report_timeout()).unwrap_or(self.started);
+        self.format_levels_since(group, state, since)
+    }
+
+    /// Returns the levels that members and data nodes have reported at or after `since`, and those of the live ingesters and
+    /// proxies.
+    pub(super) fn format_levels_since(
+        &self,
+        group: &RaftGroup,
+        state: &ClusterState,
+        since: Instant,
+    ) -> ReportedLevels {
+        let members = group.members().into_iter();
+        let members = members.map(|(id, address, _)| {
+            (format!("metadata member {id} ({address})"), group.format_level(id, since))
+        });
+
+        let controller = self.controller.lock();
+        let nodes = state.data_nodes().map(|node| {
+            (format!("data node {} ({})", node.id, node.rpc), controller.format_level(node.id, since))
+        });
+        let others = controller.processes.format_levels().map(|(name, level)| (name, Some(level)));
+        ReportedLevels(members.chain(nodes).chain(others).collect())
+    }
+}
+
+/// Returns the highest format level that a registering node supports. Release 0.3.0 and older ones send only their version.
+pub(super) fn registered_format_level(request: &pb::RegisterRequest) -> u32 {
+    let version = request.address.as_ref().map_or("", |address| address.version.as_str());
+    match request.format_level {
+        0 if version.starts_with("0.1.") || version.starts_with("0.2.") => UNSUPPORTED_FORMAT_LEVEL,
+        0 => PREVIOUS_FORMAT_LEVEL,
+        level => level,
     }
 }

@@ -6,7 +6,7 @@ use std::time::Instant;
 use tricord_auth::audit_detail;
 use tricord_metadata_client::namespaces::INGESTER_WRITABLE;
 use tricord_model::NodeId;
-use tricord_routing::{FORMAT_LEVEL, RestoreState, short_cluster_id};
+use tricord_routing::{FORMAT_LEVEL, PREVIOUS_FORMAT_LEVEL, short_cluster_id};
 use tricord_wire::proto::metadata as pb;
 use tricord_wire::proto::metadata::raft_request::Kind;
 use tricord_wire::{Error, ErrorKind, Metadata, ResponseStream};
@@ -202,7 +202,6 @@ impl Metadata for MetadataMember {
     ) -> Result<pb::SetRestoringResponse, Error> {
         let group = self.require_leader()?;
         audit_detail("request", &format!("{request:?}"));
-        self.require_level(&group, RestoreState::FORMAT_LEVEL)?;
         let pb::SetRestoringRequest { backup, restoring, derives_instances } = request;
         if backup.len() > MAX_STRING_BYTES {
             return Err(Error::new(
@@ -215,6 +214,17 @@ impl Metadata for MetadataMember {
             .await?;
         tracing::info!(backup, restoring, "restoring state changed");
         Ok(pb::SetRestoringResponse {})
+    }
+
+    async fn finalize_upgrade(
+        &self,
+        _request: pb::FinalizeUpgradeRequest,
+    ) -> Result<pb::FinalizeUpgradeResponse, Error> {
+        self.require_leader()?;
+        audit_detail("format_level", &FORMAT_LEVEL.to_string());
+        let has_changed =
+            self.run_to_completion(|member| async move { member.finalize("command").await }).await?;
+        Ok(pb::FinalizeUpgradeResponse { has_changed })
     }
 
     async fn raft(&self, request: pb::RaftRequest) -> Result<pb::RaftResponse, Error> {
@@ -240,6 +250,9 @@ impl Metadata for MetadataMember {
             );
             return Err(Error::new(ErrorKind::Invalid, message));
         }
+
+        // Without a level in the request, the previous release cannot be distinguished from older ones.
+        self.check_peer("the calling metadata member", request.format_level.max(PREVIOUS_FORMAT_LEVEL))?;
 
         let body = group.receive(kind, &request.body).await?;
         Ok(pb::RaftResponse {

@@ -5,21 +5,19 @@
 use std::time::{Duration, Instant};
 
 use tokio::time::timeout;
-use tricord_routing::{FORMAT_LEVEL, short_cluster_id};
+use tricord_routing::{FORMAT_LEVEL, check_peer_level, short_cluster_id};
 use tricord_wire::proto::metadata::raft_request::Kind;
 use tricord_wire::proto::metadata::{RaftRequest, RaftResponse};
 use tricord_wire::{Error, ErrorKind};
 
 use super::MetadataMember;
+use super::format_level::UNSUPPORTED_FORMAT_LEVEL;
 use crate::raft::RaftTiming;
 
 /// Timeout for an identity query.
 const IDENTIFY_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time after which a recorded call from an existing cluster expires.
 const CALL_TTL: Duration = Duration::from_secs(15);
-/// Prefix of the error with which a member without an identity responds to requests. Processes of other
-/// versions match it, so it must not change.
-const NO_CLUSTER: &str = "no cluster yet";
 
 /// A call from an existing cluster to a process that has no identity.
 #[derive(Clone, Debug)]
@@ -112,15 +110,15 @@ impl MetadataMember {
     /// Returns the error for a member without a cluster, with instructions for the operator.
     pub(super) fn no_cluster_error(&self) -> Error {
         let message = match self.lost_disk_hint() {
-            Some(hint) => format!("{NO_CLUSTER} on this metadata member: {hint}"),
+            Some(hint) => format!("no cluster yet on this metadata member: {hint}"),
             None => match self.config.create_among.first() {
                 Some(first) => {
                     format!(
-                        "{NO_CLUSTER}: {first} creates it as soon as all members listed in --metadata \
+                        "no cluster yet: {first} creates it as soon as all members listed in --metadata \
                          respond"
                     )
                 }
-                None => format!("{NO_CLUSTER}: run `tricord cluster init` once"),
+                None => "no cluster yet: run `tricord cluster init` once".to_owned(),
             },
         };
         Error::new(ErrorKind::Unavailable, message)
@@ -145,7 +143,6 @@ impl MetadataMember {
                 let identity = group.identity();
                 let bootstrapped = self.state().is_bootstrapped() || !group.members().is_empty();
                 let cluster_id = identity.bootstrap.cluster_id.clone();
-                let format_level = FORMAT_LEVEL;
                 let unused = self.is_cluster_unused();
                 let state = self.state();
                 let awaits_import = if state.is_bootstrapped() {
@@ -160,8 +157,7 @@ impl MetadataMember {
                     unused,
                     awaits_import,
                     scrubbed_version: self.deletions.lock().scrubbed_version,
-                    format_level,
-                    knows_pushed_groups: true,
+                    format_level: FORMAT_LEVEL,
                     ..Default::default()
                 }
             }
@@ -173,39 +169,37 @@ impl MetadataMember {
         }
     }
 
-    /// Queries the identity of the process at `address`.
+    /// Returns the identity of the process at `address`, and the highest format level that it supports.
     ///
     /// # Errors
-    /// `Unavailable` if the process is unreachable.
-    pub(super) async fn identify(&self, address: &str) -> Result<PeerIdentity, Error> {
-        match self.send_probe(address, Kind::Who).await {
-            Ok(response) if response.member > 0 => {
-                let RaftResponse { member, cluster_id, born: bootstrapped, unused, .. } = response;
-                Ok(PeerIdentity::Member { member, cluster_id, bootstrapped, unused })
-            }
-            Ok(response) if response.wanted_by.is_empty() => Ok(PeerIdentity::Empty),
-            Ok(response) => Ok(PeerIdentity::LostDisk(response.wanted_by)),
-            // Older versions do not support the query. Send a vote request without a recipient instead, and
-            // inspect the error.
-            Err(error) if error.kind == ErrorKind::Invalid => {
-                match self.send_probe(address, Kind::Vote).await {
-                    Err(error) if error.message.starts_with(NO_CLUSTER) => Ok(PeerIdentity::Empty),
-                    Err(error) => Err(Error::new(ErrorKind::Conflict, format!("{address}: {error}"))),
-                    Ok(_) => {
-                        Err(Error::new(ErrorKind::Invalid, format!("unexpected response from {address}")))
-                    }
-                }
-            }
-            Err(error) => Err(error),
-        }
+    /// `Unavailable` if the process is unreachable, or `Invalid` if it cannot be a member of a cluster at `cluster_level`.
+    pub(super) async fn identify(
+        &self,
+        address: &str,
+        cluster_level: u32,
+    ) -> Result<(PeerIdentity, u32), Error> {
+        let response = self.query_identity(address).await?;
+        let RaftResponse { member, cluster_id, born: bootstrapped, unused, wanted_by, format_level, .. } =
+            response;
+        check_peer_level(&format!("metadata member {address}"), format_level, cluster_level)
+            .map_err(|message| Error::new(ErrorKind::Invalid, message))?;
+
+        let identity = match member {
+            0 if wanted_by.is_empty() => PeerIdentity::Empty,
+            0 => PeerIdentity::LostDisk(wanted_by),
+            _ => PeerIdentity::Member { member, cluster_id, bootstrapped, unused },
+        };
+        Ok((identity, format_level))
     }
 
-    pub(super) async fn send_probe(&self, address: &str, kind: Kind) -> Result<RaftResponse, Error> {
+    pub(super) async fn query_identity(&self, address: &str) -> Result<RaftResponse, Error> {
         let client = self.dialer.metadata(address)?;
-        let request = RaftRequest { kind: kind.into(), ..Default::default() };
+        let request = RaftRequest { kind: Kind::Who.into(), ..Default::default() };
         match timeout(IDENTIFY_TIMEOUT, client.raft(request)).await {
-            Ok(Err(error)) if error.kind == ErrorKind::Invalid => Err(error),
-            Ok(Err(error)) if error.message.starts_with(NO_CLUSTER) => Err(error),
+            // Only a release that predates the query rejects it.
+            Ok(Err(error)) if error.kind == ErrorKind::Invalid => {
+                Ok(RaftResponse { format_level: UNSUPPORTED_FORMAT_LEVEL, ..Default::default() })
+            }
             Ok(Err(error)) => Err(unreachable_error(address, &error.message)),
             Ok(response) => response,
             Err(_) => Err(unreachable_error(address, "request timed out")),

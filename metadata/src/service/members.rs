@@ -44,7 +44,9 @@ impl MetadataMember {
         let is_replaced = |(member, ..): &&MemberInfo| Some(*member) == replaces;
         let replaced = members.iter().find(is_replaced);
 
-        let member = match self.identify(address).await? {
+        let cluster_level = self.state().format_level;
+        let (peer, _) = self.identify(address, cluster_level).await?;
+        let member = match peer {
             PeerIdentity::Member { member, cluster_id: peer_cluster, .. } if peer_cluster == *cluster_id => {
                 match members.iter().find(|(id, ..)| *id == member) {
                     Some(info) if Some(member) == replaces => {

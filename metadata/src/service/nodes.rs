@@ -9,6 +9,7 @@ use tricord_wire::proto::metadata as pb;
 use tricord_wire::{Error, ErrorKind};
 
 use super::MetadataMember;
+use super::format_level::registered_format_level;
 use super::requests::node_info;
 use crate::drain;
 use crate::state::{CommandReply, MetadataCommand};
@@ -22,10 +23,11 @@ impl MetadataMember {
         request: pb::RegisterRequest,
     ) -> Result<pb::RegisterResponse, Error> {
         self.record_foreign_call(&request.cluster_id, None);
-        let group = self.require_leader()?;
+        self.require_leader()?;
         self.check_cluster(&request.cluster_id)?;
 
         let info = node_info(&request)?;
+        self.check_peer(&format!("data node {}", info.rpc), registered_format_level(&request))?;
         if request.node == 0 && self.state().nodes.len() >= MAX_NODES {
             return Err(Error::new(
                 ErrorKind::Limit,
@@ -36,7 +38,7 @@ impl MetadataMember {
         self.check_registration(&info)?;
 
         let CommandReply::Node(node) =
-            self.write_batched(&group, MetadataCommand::Register { token: request.token, info }).await?
+            self.write_batched(MetadataCommand::Register { token: request.token, info }).await?
         else {
             return Err(Error::internal("unexpected reply to a registration"));
         };
@@ -61,6 +63,8 @@ impl MetadataMember {
         let Some(registered) = state.nodes.get(&node) else {
             return Err(Error::new(ErrorKind::NotFound, format!("node {node} is not registered")));
         };
+        self.check_peer(&format!("data node {node} ({})", registered.info.rpc), request.format_level)?;
+
         let liveness_changed = request.leaving == registered.info.alive;
         self.metrics.heartbeats.inc();
         self.controller.lock().on_heartbeat(node, request, Instant::now());
@@ -81,7 +85,12 @@ impl MetadataMember {
         if let Some(address) = request.address.as_ref().filter(|_| request.leaving) {
             self.controller.lock().health.remove_report(&address.rpc);
         }
+
+        // A refused process is recorded too, because only the cluster status shows the refusal to the operator.
+        let admission = self.check_peer("the calling process", request.format_level);
         self.controller.lock().processes.on_heartbeat(request, Instant::now());
+        admission?;
+
         let lease_ms = self.config.node_lease.as_millis();
         Ok(pb::HeartbeatResponse { map_version: self.state().version, lease_ms })
     }
@@ -90,7 +99,7 @@ impl MetadataMember {
         &self,
         request: pb::ProposeRequest,
     ) -> Result<pb::ProposeResponse, Error> {
-        let group = self.require_leader()?;
+        self.require_leader()?;
         self.check_cluster(&request.cluster_id)?;
 
         let from = NodeId(request.from_node);
@@ -119,7 +128,7 @@ impl MetadataMember {
             MetadataCommand::Propose { from, expected, proposed }
         };
 
-        match self.write_batched(&group, command).await? {
+        match self.write_batched(command).await? {
             CommandReply::Proposal { accepted, config, message } => {
                 let counter = if accepted {
                     &self.metrics.proposals_accepted
@@ -134,7 +143,7 @@ impl MetadataMember {
                 }
 
                 let config = Some(convert::config_to_proto(&config));
-                let min_insync = Some(self.state().min_insync);
+                let min_insync = self.state().min_insync;
                 Ok(pb::ProposeResponse { accepted, config, message, min_insync })
             }
             _ => Err(Error::internal("unexpected reply to a proposal")),

@@ -1,14 +1,15 @@
 //! RPC handlers for reading, changing and importing the collections of the configuration store.
 
-use tricord_metadata_client::namespaces::{NOTIFICATIONS, Namespace, PUSHED_GROUPS, RULE_GROUPS};
-use tricord_metadata_client::{RECORDS_FORMAT_LEVEL, RuleKey};
+use tricord_metadata_client::RuleKey;
+use tricord_metadata_client::namespaces::{Namespace, PUSHED_GROUPS, RULE_GROUPS};
 use tricord_model::Tenant;
-use tricord_routing::{STORE_FORMAT_LEVEL, group_generation};
+use tricord_routing::{group_generation, not_finalized_message};
 use tricord_runtime::now_ms;
 use tricord_wire::proto::metadata as pb;
 use tricord_wire::{Error, ErrorKind};
 
 use super::MetadataMember;
+use crate::finalization_timer::CHECKPOINT_COLLECTION;
 use crate::state::{CommandReply, MetadataCommand, RecordCommit};
 
 /// A collection's first revision is the time multiplied by this rate, which no Raft group can sustain. The
@@ -23,6 +24,14 @@ impl MetadataMember {
             let message = "the configuration store is being recovered; if `tricord cluster recover` has stopped, \
                  run it again with this version of tricord";
             return Err(Error::new(ErrorKind::Unavailable, message));
+        }
+        Ok(())
+    }
+
+    /// Fails for a collection that the previous release mishandles, unless the upgrade is finalized.
+    fn check_storable(&self, collection: &str) -> Result<(), Error> {
+        if PUSHED_GROUPS.contains(collection) && !self.state().is_finalized() {
+            return Err(Error::new(ErrorKind::Invalid, not_finalized_message(PUSHED_GROUPS.description)));
         }
         Ok(())
     }
@@ -59,12 +68,7 @@ impl MetadataMember {
             return Err(Error::new(ErrorKind::Invalid, "rule groups cannot be committed; use SetRuleGroup"));
         }
         Tenant::new(tenant)?;
-
-        let level = if *namespace == NOTIFICATIONS { RECORDS_FORMAT_LEVEL } else { STORE_FORMAT_LEVEL };
-        self.require_level(&group, level)?;
-        if *namespace == PUSHED_GROUPS && self.state().records.revision(&collection) == 0 {
-            self.require_pushed_groups(&group).await?;
-        }
+        self.check_storable(&collection)?;
 
         let commit = build_commit(&collection, base_revision, commit_id, changes);
         self.state().records.check_limits(&commit)?;
@@ -91,22 +95,22 @@ impl MetadataMember {
         let state = self.state();
         let revisions = state.records.revisions().map(|(name, revision)| (name.to_owned(), revision));
         let revisions = revisions.chain([(RULE_GROUPS.prefix.to_owned(), state.rules.revision)]).collect();
-        let tenants = state.records.tenant_names().map(str::to_owned).collect();
-        Ok(pb::ListRecordTenantsResponse {
-            tenants,
-            revisions,
-            group_generation: group_generation(state.version),
-        })
+        Ok(pb::ListRecordTenantsResponse { revisions, group_generation: group_generation(state.version) })
     }
 
     pub(super) async fn import_batch(&self, request: pb::ImportRecordsRequest) -> Result<(), Error> {
         let pb::ImportRecordsRequest { cluster_id, collection, mut records, ends_recovery } = request;
         let group = self.require_leader()?;
         self.check_cluster(&cluster_id)?;
-        self.require_level(&group, STORE_FORMAT_LEVEL)?;
+        self.check_storable(&collection)?;
 
         if ends_recovery {
             return group.write(MetadataCommand::FinishRecovery).await.map(drop);
+        }
+
+        // The running time of an upgrade starts over after a recovery.
+        if collection == CHECKPOINT_COLLECTION {
+            return Ok(());
         }
 
         // An outdated mirror can still have the records of a deleted tenant.
@@ -143,7 +147,7 @@ impl MetadataMember {
     }
 }
 
-fn build_commit(
+pub(super) fn build_commit(
     collection: &str,
     base_revision: u64,
     commit_id: u64,

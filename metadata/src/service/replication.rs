@@ -17,8 +17,6 @@ use crate::config::validate_replication;
 use crate::raft::RaftGroup;
 use crate::state::{ClusterState, MetadataCommand};
 
-/// The format level from which all members can apply [`MetadataCommand::SetReplication`].
-const SET_REPLICATION_FORMAT_LEVEL: u32 = 6;
 /// Time for which a primary relies on a rejection: the shard protocol's `confirm_ms`, plus 25% for clock drift.
 const CONFIRMATION_TTL: Duration = Duration::from_millis(6_250);
 
@@ -31,7 +29,6 @@ impl MetadataMember {
         let _guard = self.membership_lock.lock().await;
         let group = self.require_leader()?;
         group.ensure_linearizable().await?;
-        self.require_level(&group, SET_REPLICATION_FORMAT_LEVEL)?;
 
         let state = self.state();
         let target = resolve_request(&state, request)?;

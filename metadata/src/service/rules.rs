@@ -25,7 +25,6 @@ impl MetadataMember {
     pub(super) async fn update_rule_group(&self, request: pb::SetRuleGroupRequest) -> Result<u64, Error> {
         let group = self.require_leader()?;
         self.check_cluster(&request.cluster_id)?;
-        self.require_level_2(&group)?;
 
         let key = RuleKey::from_proto(request.key)?;
         let is_valid_name = |name: &str| {
@@ -59,7 +58,6 @@ impl MetadataMember {
         self.step_down_if_superseded(&request.cluster_id, request.map_version)?;
         let group = self.require_leader()?;
         self.check_cluster(&request.cluster_id)?;
-        self.require_level_2(&group)?;
 
         let is_valid = |value: &str| !value.is_empty() && value.len() <= MAX_STRING_BYTES;
         if !is_valid(&request.ruler) || !is_valid(&request.address) {

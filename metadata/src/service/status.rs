@@ -16,7 +16,8 @@ impl MetadataMember {
         let status = group.leader_status();
         let now = Instant::now();
         let state = self.state();
-        let upgrade_blockers = self.upgrade_blockers(&group, &state);
+        let levels = self.current_format_levels(&group, &state);
+        let upgrade = self.upgrade_status(&state, status.term);
         let targets = state.target_nodes.iter();
         let targets = targets
             .map(|targets| pb::ShardHomes { nodes: targets.iter().map(|node| node.0).collect() })
@@ -57,15 +58,16 @@ impl MetadataMember {
             without_inspection: controller.processes.without_inspection(),
             tenants: process_registry::aggregate_tenant_usage(controller.all_heartbeats()),
             credentials: controller.processes.credential_usage(),
-            behind: upgrade_blockers,
+            behind: if state.is_finalized() { Vec::new() } else { levels.upgrade_blockers() },
+            upgrade: Some(upgrade),
             warnings: [
                 controller.processes.setting_conflicts(),
                 process_registry::collect_warnings(controller.all_heartbeats()),
             ]
             .concat(),
-            problems: controller
-                .health
-                .problems()
+            problems: levels
+                .refusals(state.format_level)
+                .chain(controller.health.problems())
                 .chain(controller.all_heartbeats().flat_map(|heartbeat| heartbeat.problems.clone()))
                 .take(process_registry::MAX_WARNINGS)
                 .collect(),

@@ -11,7 +11,6 @@ use tricord_model::{NodeId, Tenant};
 use tricord_routing::{DeletionPhase, TenantDeletion};
 use tricord_wire::proto::metadata as pb;
 use tricord_wire::proto::metadata::delete_tenant_request::Action;
-use tricord_wire::proto::metadata::raft_request::Kind;
 use tricord_wire::{Error, ErrorKind};
 
 use super::MetadataMember;
@@ -46,7 +45,6 @@ impl MetadataMember {
             let message = "cannot delete Tricord's self-monitoring tenant or the name *";
             return Err(Error::new(ErrorKind::Invalid, message));
         }
-        self.require_level(&group, TenantDeletion::FORMAT_LEVEL)?;
         self.require_open_store()?;
 
         let change = match request.action() {
@@ -157,9 +155,10 @@ impl MetadataMember {
 
         if is_purging && unfinished.is_empty() {
             for (member, address, _) in group.members() {
-                let response = match member == group.identity().member {
-                    true => Ok(self.identity_response()),
-                    false => self.send_probe(&address, Kind::Who).await,
+                let response = if member == group.identity().member {
+                    Ok(self.identity_response())
+                } else {
+                    self.query_identity(&address).await
                 };
                 let is_scrubbed = |response: pb::RaftResponse| {
                     response.member == member && response.scrubbed_version >= deletion.version

@@ -3,16 +3,12 @@
 use tricord_auth::audit_detail;
 use tricord_metadata_client::convert;
 use tricord_model::Tenant;
-use tricord_routing::StoredWriteRules;
 use tricord_wire::proto::metadata as pb;
 use tricord_wire::{Error, ErrorKind};
 
 use super::MetadataMember;
 use super::requests::credential_change;
 use crate::state::{CommandReply, MetadataCommand};
-
-/// The format level from which all members store the origins of browser tokens.
-const BROWSER_TOKENS_FORMAT_LEVEL: u32 = 5;
 
 impl MetadataMember {
     pub(super) async fn update_limits(
@@ -30,13 +26,6 @@ impl MetadataMember {
         }
 
         let limits = convert::limits_from_proto(&request.limits.unwrap_or_default());
-        if limits.profile_rate.is_some() {
-            self.require_level(&group, tricord_routing::PROFILES_FORMAT_LEVEL)?;
-        }
-        if !limits.fits_format_level_1() {
-            self.require_level_2(&group)?;
-        }
-
         let command =
             MetadataCommand::Limits { tenant: request.tenant.clone(), limits, clear: request.clear };
         group.write(command).await?;
@@ -56,7 +45,6 @@ impl MetadataMember {
             let message = "cannot set write relabeling rules for Tricord's self-monitoring tenant";
             return Err(Error::new(ErrorKind::Invalid, message));
         }
-        self.require_level(&group, StoredWriteRules::FORMAT_LEVEL)?;
         match group.write(MetadataCommand::WriteRules { tenant, text, expected }).await? {
             CommandReply::Revision(revision) => {
                 Ok(pb::SetWriteRulesResponse { revision, map_version: self.state().version })
@@ -75,10 +63,6 @@ impl MetadataMember {
         let revokes = *remove || !request.withdraw.is_empty();
         audit_detail("token", &format!("{name} tenants={tenants:?} rights={rights:?} revokes={revokes}"));
 
-        self.require_level_2(&group)?;
-        if !request.origins.is_empty() {
-            self.require_level(&group, BROWSER_TOKENS_FORMAT_LEVEL)?;
-        }
         let name = request.name.clone();
         group.write(MetadataCommand::Credential(credential_change(request)?)).await?;
         let state = self.state();

@@ -16,6 +16,7 @@ use crate::state::BootstrapParams;
 mod members;
 mod records;
 mod rules;
+mod upgrade;
 mod watch;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -25,6 +26,8 @@ const TIMEOUT: Duration = Duration::from_secs(30);
 struct TestNetwork {
     members: Mutex<HashMap<String, Arc<MetadataMember>>>,
     partitioned: Mutex<HashSet<String>>,
+    /// The format levels of the members that pose as older releases in their responses.
+    old_levels: Mutex<HashMap<String, u32>>,
 }
 
 /// A connection from a member or client to an address.
@@ -75,6 +78,16 @@ macro_rules! forward_rpcs {
                 response
             })*
 
+            async fn raft(&self, request: pb::RaftRequest) -> Result<pb::RaftResponse, Error> {
+                let response = self.connect()?.raft(request).await;
+                self.connect()?;
+                let old_level = self.network.old_levels.lock().get(&self.to).copied();
+                response.map(|response| pb::RaftResponse {
+                    format_level: old_level.unwrap_or(response.format_level),
+                    ..response
+                })
+            }
+
             async fn watch(
                 &self,
                 request: pb::WatchRequest,
@@ -111,7 +124,7 @@ forward_rpcs! {
     list_record_tenants(ListRecordTenantsRequest) -> ListRecordTenantsResponse;
     import_records(ImportRecordsRequest) -> ImportRecordsResponse;
     set_restoring(SetRestoringRequest) -> SetRestoringResponse;
-    raft(RaftRequest) -> RaftResponse;
+    finalize_upgrade(FinalizeUpgradeRequest) -> FinalizeUpgradeResponse;
 }
 
 /// A set of members with their data directories.
@@ -192,6 +205,10 @@ fn init_request(members: &[&str]) -> pb::InitRequest {
     pb::InitRequest { members, shards: 8, replicas: 3, min_insync: 2, recover: None }
 }
 
+fn watch_request() -> pb::WatchRequest {
+    pb::WatchRequest { accepts_deltas: true, ..Default::default() }
+}
+
 /// A data node that only registers and sends heartbeats.
 struct FakeDataNode {
     identity: NodeIdentity,
@@ -241,6 +258,7 @@ async fn single_member_bootstraps_once_and_persists() {
         assert_eq!(identity.node_id, NodeId(1));
         let map = cluster.wait_ready(TIMEOUT).await.unwrap();
         assert_eq!(map.shards.len(), 4);
+        assert!(map.is_finalized());
         assert!(map.shards.iter().all(|shard| shard.in_sync == [NodeId(1)] && shard.epoch == Epoch(1)));
         assert_eq!(member.readiness(), Ok(()));
         let error = cluster.init(init_request(&["127.0.0.1:7301"]), TIMEOUT).await.unwrap_err();
@@ -266,6 +284,7 @@ async fn members_wait_for_init_and_form_one_cluster() {
         let mut states = member.states.subscribe();
         let state = wait_for_state(&mut states, |state| state.is_bootstrapped()).await;
         assert_eq!(state.cluster_id, created.cluster_id);
+        assert!(state.is_finalized());
     }
     let again = cluster.init(init_request(&MEMBERS), TIMEOUT).await.unwrap_err();
     assert_eq!(again.kind, ErrorKind::Conflict);
@@ -291,6 +310,7 @@ async fn interrupted_bootstrap_resumes() {
     let bootstrap = BootstrapParams {
         cluster_id: "half".into(),
         derives_instances: true,
+        format_level: None,
         shards: 8,
         replicas: 3,
         min_insync: 2,
@@ -456,7 +476,7 @@ async fn partitioned_leader_rejects_heartbeats_and_watches() {
     }
     let request = pb::HeartbeatRequest { node: 1, ..Default::default() };
     assert_eq!(member.heartbeat(request).await.unwrap_err().kind, ErrorKind::NotServing);
-    let mut maps = member.watch(pb::WatchRequest::default()).await.unwrap();
+    let mut maps = member.watch(watch_request()).await.unwrap();
     assert!(futures::StreamExt::next(&mut maps).await.unwrap().is_err());
     // The other members elect a new leader, which the old leader follows after the partition heals.
     let new = fixture.leader(&cluster).await;
@@ -479,6 +499,7 @@ async fn rejects_messages_for_another_member_or_cluster() {
         cluster_id: cluster_id.to_owned(),
         to_member,
         body: bytes::Bytes::from_static(b"{}"),
+        format_level: tricord_routing::FORMAT_LEVEL,
     };
     for (to, cluster) in [(1, cluster_id.as_str()), (2, "other")] {
         let error = member.raft(vote(to, cluster)).await.unwrap_err();

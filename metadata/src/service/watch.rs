@@ -3,7 +3,7 @@
 //! version of the configuration store and the addresses of the other members.
 //!
 //! A failure in a large cluster changes thousands of shards, each with its own version. A watcher therefore
-//! skips versions if the member has many watchers, and receives only the differences if it accepts deltas.
+//! skips versions if the member has many watchers, and receives only the differences.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,8 +19,9 @@ use tricord_runtime::{GaugeGuard, next_aligned_instant};
 use tricord_wire::proto::metadata as pb;
 use tricord_wire::{Error, ErrorKind, ResponseStream};
 
-use super::MetadataMember;
+use super::format_level::UNSUPPORTED_FORMAT_LEVEL;
 use super::map_history::MapHistory;
+use super::{MetadataMember, check_serving};
 use crate::raft::RaftGroup;
 use crate::state::ClusterState;
 
@@ -41,7 +42,6 @@ struct MapWatcher {
     /// The rules revision that was last sent to the client.
     rules_revision: u64,
     sent_first_message: bool,
-    accepts_deltas: bool,
     /// Whether `history` has recorded `version`, so that the next map can be a delta.
     has_delta_base: bool,
     /// The earliest time of the next message, if the last one was a map.
@@ -58,6 +58,10 @@ impl MetadataMember {
     ) -> Result<ResponseStream<pb::ShardMap>, Error> {
         self.record_foreign_call(&request.cluster_id, None);
         self.step_down_if_superseded(&request.cluster_id, request.version)?;
+        if !request.accepts_deltas {
+            self.check_peer("the calling process", UNSUPPORTED_FORMAT_LEVEL)?;
+        }
+
         let watcher = MapWatcher {
             states: self.states.subscribe(),
             history: self.map_history.clone(),
@@ -66,7 +70,6 @@ impl MetadataMember {
             version: request.version,
             rules_revision: 0,
             sent_first_message: false,
-            accepts_deltas: request.accepts_deltas,
             has_delta_base: false,
             paused_until: None,
             watchers: self.metrics.watches.clone(),
@@ -110,13 +113,11 @@ impl MapWatcher {
             return Err(unavailable("this metadata member has no known leader"));
         }
         let (state, delta) = self.read_state();
-        if !state.is_bootstrapped() {
-            return Err(unavailable("the cluster is being created"));
-        }
+        check_serving(&state)?;
 
         self.sent_first_message = true;
         self.rules_revision = state.rules.revision;
-        self.has_delta_base = self.accepts_deltas && state.version >= self.version;
+        self.has_delta_base = state.version >= self.version;
         if state.version > self.version {
             self.version = state.version;
             self.paused_until = Some(next_aligned_instant(self.map_interval()));

@@ -58,7 +58,7 @@ pub enum MetadataCommand {
     },
     /// Marks nodes as alive (`true`) or dead (`false`).
     Liveness(Vec<(NodeId, bool)>),
-    /// Sets or ends the demotions of nodes. Requires [`Demotion::FORMAT_LEVEL`].
+    /// Sets or ends the demotions of nodes.
     Demote(Vec<(NodeId, Option<Demotion>)>),
     /// Starts or cancels the drain of a node.
     Drain {
@@ -89,12 +89,12 @@ pub enum MetadataCommand {
     },
     /// Placement changes planned by the leader.
     Plan(Vec<PlacementChange>),
-    /// Proposals and registrations that share a log entry. Requires format level 6.
+    /// Commands that share a log entry.
     Batch(Vec<MetadataCommand>),
     /// Removes dead nodes that have no replicas.
     #[serde(rename = "Forget")]
     RemoveNodes(Vec<NodeId>),
-    /// Changes the replica count and `min_insync`. Requires format level 6.
+    /// Changes the replica count and `min_insync`.
     SetReplication {
         /// Desired number of replicas per shard.
         replicas: u32,
@@ -114,8 +114,7 @@ pub enum MetadataCommand {
     },
     /// Initializes a group created by `tricord cluster recover`. Rejected if the cluster already exists.
     Recover(RecoveryParams),
-    /// Raises the format level after all members and data nodes support it. The commands below require level
-    /// 2 or higher.
+    /// Raises the format level.
     FormatLevel(u32),
     /// Creates, changes or revokes a token.
     Credential(CredentialChange),
@@ -133,7 +132,7 @@ pub enum MetadataCommand {
         #[serde(default, skip_serializing_if = "Option::is_none")]
         derives_instances: Option<bool>,
     },
-    /// Replaces or deletes a tenant's write relabeling rules. Requires format level 5.
+    /// Replaces or deletes a tenant's write relabeling rules.
     WriteRules {
         /// The tenant's name.
         tenant: String,
@@ -142,16 +141,16 @@ pub enum MetadataCommand {
         /// The expected current revision, which is 0 without rules. `None` accepts any revision.
         expected: Option<u64>,
     },
-    /// Changes a collection. Requires format level 5 for notification state, and otherwise level 6.
+    /// Changes a collection.
     CommitRecords(RecordCommit),
-    /// Changes the deletion of a tenant. Requires format level 6.
+    /// Changes the deletion of a tenant.
     DeleteTenant {
         /// The tenant's name.
         tenant: String,
         /// The change.
         change: DeletionChange,
     },
-    /// Opens the configuration store of a recovered group. Requires format level 6.
+    /// Opens the configuration store of a recovered group.
     FinishRecovery,
 }
 

@@ -175,7 +175,7 @@ mod tests {
         let all_tenants = CredentialChange { tenants: ["*".to_owned()].into(), ..Default::default() };
         assert!(change(&mut state, all_tenants).unwrap_err().contains("one tenant"));
         assert!(change(&mut state, writer.clone()).unwrap_err().contains("cannot have permissions"));
-        // Metadata recovery with an older release drops the origins.
+        // Stored metadata can have a browser token that lost its origins in a recovery.
         state.credentials.get_mut("ci").unwrap().origins.clear();
         assert!(change(&mut state, writer).unwrap_err().contains("cannot have permissions"));
     }

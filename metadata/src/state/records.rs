@@ -13,7 +13,7 @@ use std::sync::Arc;
 
 use rpds::RedBlackTreeMapSync;
 use serde::{Deserialize, Serialize};
-use tricord_metadata_client::namespaces::{NOTIFICATIONS, Namespace};
+use tricord_metadata_client::namespaces::Namespace;
 use tricord_wire::proto::metadata as pb;
 use tricord_wire::{Error, ErrorKind};
 
@@ -112,20 +112,19 @@ impl RecordStore {
         collections.map(|(_, collection)| collection.record_bytes).sum()
     }
 
-    /// Returns the names of the tenants that have notification state.
-    pub(crate) fn tenant_names(&self) -> impl Iterator<Item = &str> {
-        let used = self.collections.iter().filter(|(_, collection)| !collection.records.is_empty());
-        used.map(|(name, _)| &**name).filter(|name| NOTIFICATIONS.contains(name))
-    }
-
     /// Returns the name and revision of every collection.
     pub(crate) fn revisions(&self) -> impl Iterator<Item = (&str, u64)> {
         self.collections.iter().map(|(name, collection)| (&**name, collection.revision))
     }
 
+    /// Returns the value of a record.
+    pub(crate) fn get(&self, collection: &str, key: &str) -> Option<&str> {
+        self.collections.get(collection)?.records.get(key).map(|value| &**value)
+    }
+
     /// Returns whether a record exists.
     pub(crate) fn has_record(&self, collection: &str, key: &str) -> bool {
-        self.collections.get(collection).is_some_and(|collection| collection.records.contains_key(key))
+        self.get(collection, key).is_some()
     }
 
     /// Returns a collection's revision, which is 0 before its first commit.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 use tricord_model::{Epoch, NodeId, TenantOverrides, TokenCredentials};
 use tricord_routing::{
-    EPOCHS_PER_GROUP, FORMAT_LEVEL, NodeInfo, RestoreState, STORE_FORMAT_LEVEL, ShardConfig, ShardMap,
+    EPOCHS_PER_GROUP, FORMAT_LEVEL, NodeInfo, PREVIOUS_FORMAT_LEVEL, RestoreState, ShardConfig, ShardMap,
     TenantDeletions, TenantWriteRules, VERSIONS_PER_GROUP, group_generation,
 };
 use tricord_wire::{Error, ErrorKind};
@@ -52,8 +52,8 @@ pub struct RecoveryParams {
     pub restore: RestoreState,
     /// Number of initial members.
     pub members: u64,
-    /// The cluster's format level if the data nodes mirror the configuration store. The group then starts at
-    /// this level, and waits for the import of the mirrors.
+    /// The format level at which the group starts. It then waits for the import of the data nodes' mirrors. Stored entries lack
+    /// the field if the cluster had no mirrors yet.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub import_format_level: Option<u32>,
 }
@@ -90,8 +90,7 @@ impl RecoveryParams {
             credentials: map.credentials,
             restore: map.restore,
             members: members as u64,
-            import_format_level: (map.format_level >= STORE_FORMAT_LEVEL)
-                .then_some(map.format_level.min(FORMAT_LEVEL)),
+            import_format_level: Some(map.format_level.clamp(PREVIOUS_FORMAT_LEVEL, FORMAT_LEVEL)),
         })
     }
 
@@ -152,6 +151,29 @@ mod tests {
 
     use super::*;
     use crate::state::MetadataCommand;
+
+    #[test]
+    fn recovery_does_not_finalize_an_upgrade() {
+        let shard = ShardConfig {
+            shard: ShardId(0),
+            epoch: Epoch(1),
+            primary: Some(NodeId(1)),
+            in_sync: vec![NodeId(1)],
+            joining: Vec::new(),
+        };
+        let map = ShardMap { cluster_id: "c".into(), shards: vec![shard], ..ShardMap::default() };
+
+        for (format_level, expected) in [
+            (0, PREVIOUS_FORMAT_LEVEL),
+            (PREVIOUS_FORMAT_LEVEL, PREVIOUS_FORMAT_LEVEL),
+            (FORMAT_LEVEL, FORMAT_LEVEL),
+        ] {
+            let recovery = RecoveryParams::from_map(ShardMap { format_level, ..map.clone() }, 1).unwrap();
+            let mut state = ClusterState::default();
+            state.apply(MetadataCommand::Recover(recovery));
+            assert_eq!((state.format_level, state.awaits_import), (expected, true));
+        }
+    }
 
     #[test]
     fn recovery_keeps_one_end_of_an_interrupted_move() {

@@ -51,9 +51,6 @@ impl ClusterState {
             return CommandReply::Proposal { accepted: false, config, message };
         }
 
-        // Record the epoch only while a restore is in progress. Older Tricord versions never record the
-        // epoch, but the cluster cannot enter the restoring state while a member runs such a version. All
-        // members therefore apply the same change.
         if self.restore.backup.is_some()
             && self.restore.epochs.insert(shard, config.epoch) != Some(config.epoch)
         {

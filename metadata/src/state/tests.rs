@@ -9,6 +9,7 @@ fn bootstrap() -> BootstrapParams {
     BootstrapParams {
         cluster_id: "c".into(),
         derives_instances: true,
+        format_level: None,
         shards: 2,
         replicas: 3,
         min_insync: 2,

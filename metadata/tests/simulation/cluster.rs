@@ -7,7 +7,7 @@ use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom;
 use rand::{Rng, SeedableRng};
 use tricord_model::{NodeId, Seq, ShardId};
-use tricord_routing::{Demotion, ShardConfig};
+use tricord_routing::ShardConfig;
 
 use crate::faults::{FaultKind, FaultSchedule};
 use crate::invariants::InvariantChecker;
@@ -189,9 +189,6 @@ impl SimCluster {
             next_payload: 1,
             awaiting_restore,
         };
-        if checks_liveness {
-            cluster.metadata.state.format_level = Demotion::FORMAT_LEVEL;
-        }
         (0..nodes).for_each(|_| cluster.join());
         cluster
     }

@@ -57,6 +57,7 @@ impl SimMetadata {
         let bootstrap = BootstrapParams {
             cluster_id: "simulated".to_owned(),
             derives_instances: true,
+            format_level: None,
             shards,
             replicas,
             min_insync,

@@ -85,10 +85,7 @@ impl SimulatedCluster {
         let client = ClusterHandle::with_dialer(&members, dialer).unwrap();
         let request = pb::InitRequest { members, shards, replicas: 3, min_insync: 2, recover: None };
         client.init(request, PHASE_TIMEOUT).await.unwrap();
-        client
-            .wait_for(PHASE_TIMEOUT, |map| map.format_level == tricord_routing::FORMAT_LEVEL)
-            .await
-            .unwrap();
+        client.wait_for_newer_map(0, PHASE_TIMEOUT).await.unwrap();
         Self { _dir: dir, shutdown, group: Arc::new(group), nodes: Vec::new(), started_nodes: 0, client }
     }
 

@@ -1,6 +1,6 @@
 //! Tests of the record RPCs.
 
-use tricord_metadata_client::{RECORDS_FORMAT_LEVEL, RecordChange};
+use tricord_metadata_client::RecordChange;
 use tricord_model::Tenant;
 
 use super::*;
@@ -13,7 +13,7 @@ fn put(key: &str, value: &str) -> Vec<RecordChange> {
 async fn records_detect_conflicts_and_survive_the_leader() {
     let mut fixture = Fixture::bootstrapped().await;
     let (cluster, tenant) = (fixture.client(), Tenant::DEFAULT.to_owned());
-    cluster.wait_for(TIMEOUT, |map| map.format_level >= RECORDS_FORMAT_LEVEL).await.unwrap();
+    cluster.wait_for_newer_map(0, TIMEOUT).await.unwrap();
     assert_eq!(cluster.read_records(&tenant, 0, true).await.unwrap().revision, 0);
     let base = cluster.commit_records(&tenant, 0, 1, put("a", "1")).await.unwrap().1.revision;
 
@@ -26,7 +26,7 @@ async fn records_detect_conflicts_and_survive_the_leader() {
 
     let leader = fixture.leader(&cluster).await;
     fixture.stop(&leader);
-    assert_eq!(cluster.list_collections(TIMEOUT).await.unwrap().tenants, std::slice::from_ref(&tenant));
+    assert_eq!(cluster.list_collections(TIMEOUT).await.unwrap().revisions[&tenant], base + 1);
     assert!(cluster.commit_records(&tenant, base, 2, put("a", "2")).await.unwrap().0, "a retry must succeed");
     let changes = cluster.read_records(&tenant, base, false).await.unwrap();
     assert_eq!((changes.revision, changes.is_complete, changes.records), (base + 1, false, put("a", "2")));
@@ -36,7 +36,7 @@ async fn records_detect_conflicts_and_survive_the_leader() {
 async fn large_commits_purge_the_log_before_the_entry_limit() {
     let fixture = Fixture::bootstrapped().await;
     let cluster = fixture.client();
-    cluster.wait_for(TIMEOUT, |map| map.format_level >= RECORDS_FORMAT_LEVEL).await.unwrap();
+    cluster.wait_for_newer_map(0, TIMEOUT).await.unwrap();
 
     let value = "x".repeat(8 << 10);
     let disk = fixture.network.members.lock()[MEMBERS[0]].disk.clone();

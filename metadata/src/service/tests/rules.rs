@@ -10,11 +10,11 @@ fn key(group: &str) -> RuleKey {
 }
 
 impl Fixture {
-    /// Like [`Fixture::bootstrapped`], but also waits for the format level that rule groups require.
+    /// Like [`Fixture::bootstrapped`], but also returns a client that has a shard map.
     async fn with_rules() -> (Self, ClusterHandle) {
         let fixture = Self::bootstrapped().await;
         let cluster = fixture.client();
-        cluster.wait_for(TIMEOUT, |map| map.format_level >= 2).await.unwrap();
+        cluster.wait_for_newer_map(0, TIMEOUT).await.unwrap();
         (fixture, cluster)
     }
 }

@@ -1,5 +1,7 @@
 //! Tests of the record store.
 
+use tricord_metadata_client::namespaces::NOTIFICATIONS;
+
 use super::*;
 use crate::state::{ClusterState, MetadataCommand};
 
@@ -130,7 +132,11 @@ fn released_snapshot_and_log_entry_load_as_notification_state() {
     }});
 
     let command: MetadataCommand = serde_json::from_value(entry.clone()).unwrap();
-    assert_eq!(serde_json::to_value(&command).unwrap(), entry, "older members must be able to read it");
+    assert_eq!(
+        serde_json::to_value(&command).unwrap(),
+        entry,
+        "members of the previous release must be able to read it"
+    );
 
     let mut state =
         ClusterState { records: serde_json::from_str(snapshot).unwrap(), ..ClusterState::default() };

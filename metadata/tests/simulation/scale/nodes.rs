@@ -84,8 +84,12 @@ impl SimulatedNode {
             zone: zone.to_owned(),
             version: "0.1.0".to_owned(),
         };
-        let request =
-            pb::RegisterRequest { token: host, address: Some(address.clone()), ..Default::default() };
+        let request = pb::RegisterRequest {
+            token: host,
+            address: Some(address.clone()),
+            format_level: tricord_routing::FORMAT_LEVEL,
+            ..Default::default()
+        };
         let registered = loop {
             match group.leader().await.register(request.clone()).await {
                 Ok(registered) => break registered,
