@@ -8,7 +8,7 @@ use tricord_wire::proto::metadata as pb;
 use crate::disk::DiskUsage;
 use crate::{
     ClusterView, DemotionView, DrainView, HealthLevel, MemberView, NodeView, ProcessView, ShardSnapshotView,
-    ShardState, ShardView, TenantView, summary,
+    ShardState, ShardView, TenantView, UpgradeView, summary,
 };
 
 /// A metadata member counts as reachable if it responded to the leader within this time. The leader contacts
@@ -55,7 +55,8 @@ impl ClusterView {
             shards,
             processes: status.processes.iter().map(process_view).collect(),
             tenants: status.tenants.iter().map(tenant_view).collect(),
-            format_level: index.map.format_level.max(1),
+            format_level: index.map.format_level,
+            upgrade: UpgradeView::new(status),
         };
         summary::summarize(&mut view, status, &index.map);
         view
@@ -84,13 +85,9 @@ impl<'a> StatusIndex<'a> {
         }
     }
 
-    /// Returns the nodes on which placement wants the shard's replicas. Falls back to the current replicas if
-    /// the leader does not report targets.
-    fn target_nodes(&self, shard: &pb::ShardConfig) -> Vec<u64> {
-        match self.status.homes.get(shard.shard as usize) {
-            Some(homes) => homes.nodes.clone(),
-            None => shard.in_sync.iter().chain(&shard.joining).copied().collect(),
-        }
+    /// Returns the nodes on which placement wants the shard's replicas.
+    fn target_nodes(&self, shard: &pb::ShardConfig) -> &[u64] {
+        self.status.homes.get(shard.shard as usize).map(|homes| homes.nodes.as_slice()).unwrap_or_default()
     }
 
     fn lag(&self, shard: &pb::ShardConfig, node: u64) -> Option<u64> {
@@ -184,7 +181,7 @@ impl<'a> StatusIndex<'a> {
             heartbeat_age_ms: report.map(|report| report.heartbeat_age_ms),
             disk_used_bytes: report.map(|report| report.disk_used_bytes),
             disk_free_bytes: report.map(|report| report.disk_free_bytes),
-            disk_total_bytes: disk.map(|disk| disk.total).filter(|total| *total > 0),
+            disk_total_bytes: disk.map(|disk| disk.total),
             disk_room_bytes: disk.filter(|_| is_data_node).map(|disk| disk.available_bytes()),
             gone_in_ms: absent.map(|absent| absent.gone_in_ms),
             primaries: shards.iter().filter(|shard| shard.primary == node.node).count(),
@@ -233,16 +230,13 @@ fn tenant_view(usage: &pb::TenantUse) -> TenantView {
 }
 
 fn member_views(status: &pb::MetadataStatusResponse) -> Vec<MemberView> {
-    // An older leader reports no contact times at all, not even for itself.
-    let reports_liveness = status.members.iter().any(|member| member.heard_age_ms.is_some());
     let view = |member: &pb::MemberStatus| MemberView {
         id: member.member,
         rpc: member.rpc.clone(),
         voter: member.voter,
         leader: member.member == status.leader,
         heard_age_ms: member.heard_age_ms,
-        answers: reports_liveness
-            .then(|| member.heard_age_ms.is_some_and(|age_ms| age_ms <= LIVENESS_TIMEOUT_MS)),
+        answers: member.heard_age_ms.is_some_and(|age_ms| age_ms <= LIVENESS_TIMEOUT_MS),
     };
     status.members.iter().map(view).collect()
 }

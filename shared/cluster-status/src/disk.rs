@@ -12,7 +12,7 @@ const RESERVE_DIVISOR: u64 = 8;
 /// A data node's disk usage, as reported in its heartbeats.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskUsage {
-    /// Size of the file system in bytes, or 0 if the node's version does not report it.
+    /// Size of the file system in bytes.
     pub total: u64,
     /// Free bytes available to the node.
     pub free: u64,
@@ -35,7 +35,7 @@ impl DiskUsage {
     /// Creates the usage from reported byte counts. Returns `None` if the node has not reported its disk yet.
     #[must_use]
     pub fn from_reported(total: u64, free: u64, used: u64) -> Option<Self> {
-        (total > 0 || free > 0).then_some(Self { total, free, used })
+        (total > 0).then_some(Self { total, free, used })
     }
 
     /// Reads the usage from a heartbeat. Returns `None` if the heartbeat has no disk statistics.
@@ -47,7 +47,7 @@ impl DiskUsage {
     /// Returns the number of bytes that must stay free.
     fn reserved_bytes(&self) -> u64 {
         let by_data = MIN_FREE_BYTES.saturating_add(self.used / RESERVE_DIVISOR);
-        if self.total == 0 { by_data } else { by_data.min(self.total / 10) }
+        by_data.min(self.total / 10)
     }
 
     /// Returns how many bytes of data can be added without using the reserve.
@@ -56,7 +56,7 @@ impl DiskUsage {
         let by_data = self.free.saturating_sub(MIN_FREE_BYTES.saturating_add(self.used / RESERVE_DIVISOR));
         // The added data increases the reserve too.
         let by_data = by_data / (RESERVE_DIVISOR + 1) * RESERVE_DIVISOR;
-        let by_disk_size = if self.total == 0 { 0 } else { self.free.saturating_sub(self.total / 10) };
+        let by_disk_size = self.free.saturating_sub(self.total / 10);
         by_data.max(by_disk_size)
     }
 
@@ -103,11 +103,6 @@ mod tests {
             small.pressure() == DiskPressure::Normal && small.available_bytes() == 170 << 20,
             "{}",
             small.available_bytes()
-        );
-        let older = DiskUsage { total: 0, free: 10 * GIB, used: 0 };
-        assert!(
-            older.pressure() == DiskPressure::Normal && older.available_bytes() > 8 * GIB,
-            "older versions do not report the disk size"
         );
     }
 

@@ -14,9 +14,11 @@ pub mod disk;
 mod format;
 mod summary;
 pub mod targets;
+mod upgrade;
 
 pub use deletion::{deletion_state, describe_deletion};
 pub use format::{format_bytes, format_count, pluralize};
+pub use upgrade::{UpgradeState, UpgradeView};
 
 use std::collections::BTreeMap;
 
@@ -60,8 +62,10 @@ pub struct ClusterView {
     pub processes: Vec<ProcessView>,
     /// Usage per tenant.
     pub tenants: Vec<TenantView>,
-    /// The highest format level that all metadata members and data nodes support.
+    /// The cluster's format level, which rises when an upgrade is finalized.
     pub format_level: u32,
+    /// Whether the cluster can go back to the previous release.
+    pub upgrade: UpgradeView,
 }
 
 /// A process that stores no shards.
@@ -154,8 +158,8 @@ pub struct MemberView {
     pub leader: bool,
     /// Time since it last responded to the leader, in milliseconds.
     pub heard_age_ms: Option<u64>,
-    /// Whether the leader can reach it. `None` if the leader's version does not report this.
-    pub answers: Option<bool>,
+    /// Whether the leader can reach it.
+    pub answers: bool,
 }
 
 /// A registered process.
@@ -185,7 +189,7 @@ pub struct NodeView {
     pub disk_used_bytes: Option<u64>,
     /// Bytes free on its disk.
     pub disk_free_bytes: Option<u64>,
-    /// Size of its disk in bytes. `None` if the node's version does not report it.
+    /// Size of its disk in bytes.
     pub disk_total_bytes: Option<u64>,
     /// Bytes of disk space available for additional replicas.
     pub disk_room_bytes: Option<u64>,

@@ -181,7 +181,7 @@ fn missing_zone_message(view: &ClusterView) -> Option<(HealthLevel, String)> {
     Some((HealthLevel::Working, text))
 }
 
-/// Reports what prevents the cluster from moving to a newer format level.
+/// Reports the processes that prevent the finalization of an upgrade.
 fn upgrade_message(upgrade_blockers: &[String]) -> Option<(HealthLevel, String)> {
     let (first, others) = upgrade_blockers.split_first()?;
     let others = match others.len() {
@@ -194,17 +194,15 @@ fn upgrade_message(upgrade_blockers: &[String]) -> Option<(HealthLevel, String)>
 /// Warns about disks that are full or nearly full.
 fn disk_messages(view: &ClusterView) -> Vec<(HealthLevel, String)> {
     let disk = |node: &NodeView| {
-        let (free, used) = (node.disk_free_bytes?, node.disk_used_bytes?);
-        DiskUsage::from_reported(node.disk_total_bytes.unwrap_or(0), free, used)
+        DiskUsage::from_reported(node.disk_total_bytes?, node.disk_free_bytes?, node.disk_used_bytes?)
     };
     let alive = view.nodes.iter().filter(|node| node.stores && node.alive);
     let disks: Vec<(u64, DiskUsage)> = alive.filter_map(|node| Some((node.id, disk(node)?))).collect();
     let describe = |pressure: DiskPressure, level: HealthLevel, condition: &str, advice: &str| {
         let matching: Vec<&(u64, DiskUsage)> =
             disks.iter().filter(|(_, disk)| disk.pressure() == pressure).collect();
-        let describe_free = |(id, disk): &&(u64, DiskUsage)| match disk.total {
-            0 => format!("node {id} has {} left", format_bytes(disk.free)),
-            total => format!("node {id} has {} of {} left", format_bytes(disk.free), format_bytes(total)),
+        let describe_free = |(id, disk): &&(u64, DiskUsage)| {
+            format!("node {id} has {} of {} left", format_bytes(disk.free), format_bytes(disk.total))
         };
         let free_space = matching.iter().map(describe_free).collect::<Vec<_>>().join(", ");
         let subject = if matching.len() == 1 { "the disk of a data node" } else { "the disks of data nodes" };
@@ -224,7 +222,7 @@ fn disk_messages(view: &ClusterView) -> Vec<(HealthLevel, String)> {
 }
 
 fn unreachable_members_message(view: &ClusterView) -> Option<(HealthLevel, String)> {
-    let unreachable = view.members.iter().filter(|member| member.answers == Some(false));
+    let unreachable = view.members.iter().filter(|member| !member.answers);
     let first_id = unreachable.clone().next()?.id;
     let addresses: Vec<&str> = unreachable.map(|member| member.rpc.as_str()).collect();
     let unreachable_count = addresses.len();

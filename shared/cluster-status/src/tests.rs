@@ -34,7 +34,7 @@ fn healthy_status(shards: u32) -> pb::MetadataStatusResponse {
             .collect(),
         disk_used_bytes: 1 << 20,
         disk_free_bytes: 1 << 30,
-        disk_total_bytes: 0,
+        disk_total_bytes: 2 << 30,
     };
     let member = |member| pb::MemberStatus {
         member,
@@ -83,7 +83,7 @@ fn reports_healthy_cluster() {
     let empty = &view.nodes[3];
     assert_eq!((empty.copies, empty.series, empty.heartbeat_age_ms), (0, None, None));
     assert!(view.shards.iter().all(|shard| shard.todo.is_empty() && shard.max_lag() == Some(0)));
-    assert!(view.members.iter().all(|member| member.answers == Some(true)));
+    assert!(view.members.iter().all(|member| member.answers));
 }
 
 #[test]
@@ -197,7 +197,7 @@ fn reports_unreachable_metadata_members() {
     status.members[2].heard_age_ms = None;
     let view = ClusterView::new(&status);
     let reachable: Vec<_> = view.members.iter().map(|member| member.answers).collect();
-    assert_eq!(reachable, [Some(true), Some(false), Some(false)]);
+    assert_eq!(reachable, [true, false, false]);
     assert_eq!(
         (view.level, view.headline.as_str()),
         (
@@ -209,16 +209,36 @@ fn reports_unreachable_metadata_members() {
 }
 
 #[test]
-fn tolerates_fields_missing_from_older_leader() {
+fn joining_replica_without_a_report_has_no_lag() {
     let mut status = healthy_status(1);
-    status.homes.clear();
-    status.members.iter_mut().for_each(|member| member.heard_age_ms = None);
+    status.homes[0].nodes.push(4);
     shard(&mut status, 0).joining = vec![4];
-    let view = ClusterView::new(&status);
-    assert!(view.members.iter().all(|member| member.answers.is_none()));
-    let shard = &view.shards[0];
+    let shard = &ClusterView::new(&status).shards[0];
     assert_eq!((shard.waiting.len(), shard.leaving.len(), shard.lag[&4]), (0, 0, None));
     assert_eq!(shard.todo, ["node 4 is catching up"]);
+}
+
+#[test]
+fn only_mixed_versions_change_the_health_of_an_upgraded_cluster() {
+    let mut status = healthy_status(1);
+    let before = ClusterView::new(&status);
+    assert_eq!(before.upgrade.state, UpgradeState::Mixed, "the leader runs the previous release");
+
+    for (is_finalized, finalizes_in_ms, state, ending) in [
+        (true, None, UpgradeState::Finalized, "earlier releases cannot run it"),
+        (false, None, UpgradeState::Reversible, "`tricord cluster finalize`"),
+        (false, Some(72 * 3_600_000), UpgradeState::Reversible, "finalize`, or automatically in 72 h"),
+    ] {
+        status.upgrade = Some(pb::UpgradeStatus { is_finalized, finalizes_in_ms });
+        let view = ClusterView::new(&status);
+        assert!(view.upgrade.state == state && view.upgrade.message.ends_with(ending), "{:?}", view.upgrade);
+        assert_eq!((view.level, &view.headline, view.notes.len()), (HealthLevel::Ok, &before.headline, 0));
+    }
+
+    status.behind.push("data node 2 (n2:1) runs an older version".to_owned());
+    let view = ClusterView::new(&status);
+    assert_eq!((view.upgrade.state, view.level), (UpgradeState::Mixed, HealthLevel::Working));
+    assert_eq!(view.headline, "the upgrade is not complete: data node 2 (n2:1) runs an older version");
 }
 
 #[test]

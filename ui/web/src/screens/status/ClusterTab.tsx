@@ -88,6 +88,7 @@ function Summary({ status }: { status: ClusterView }): ReactElement {
           version {formatCount(status.version)} · cluster <code>{status.cluster_id}</code>
         </span>
       </div>
+      <div className="secondary">{formatMessages([status.upgrade.message])}</div>
     </div>
   );
 }

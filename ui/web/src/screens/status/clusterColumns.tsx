@@ -53,8 +53,7 @@ function describeNode(node: NodeView): StateDescription {
 }
 
 function describeMember({ leader, answers, heard_age_ms }: MemberView): StateDescription {
-  if (leader || answers) return { label: "Up", tone: "ok" };
-  return answers === null ? { label: "Unknown", tone: "neutral" } : describeUnreachable(heard_age_ms);
+  return leader || answers ? { label: "Up", tone: "ok" } : describeUnreachable(heard_age_ms);
 }
 
 function renderDisk({ disk_free_bytes: free, disk_total_bytes: total }: NodeView): ReactElement | string {
