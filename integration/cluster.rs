@@ -3,6 +3,7 @@
 mod configuration_store;
 mod data_nodes;
 mod failover;
+mod finalize;
 mod growing;
 mod metadata_group;
 mod result_cache;

@@ -10,7 +10,6 @@ use prost::Message;
 use serde_json::json;
 use tricord_metadata_client::{ClusterHandle, Dialer, RecordChange, TcpDialer, convert, namespaces};
 use tricord_model::Tenant;
-use tricord_routing::STORE_FORMAT_LEVEL;
 use tricord_testkit::{
     ClusterTopology, LocalCluster, SingleProcess, TestClient, eventually, http_client_builder,
 };
@@ -54,7 +53,7 @@ async fn start_cluster(binary: &str, dir: &Path) -> Result<(LocalCluster, [TestC
 
 async fn connect(metadata: &str) -> Result<ClusterHandle> {
     let store = ClusterHandle::connect(&[metadata.to_owned()])?;
-    store.wait_for(TIMEOUT, |map| map.is_placed() && map.format_level >= STORE_FORMAT_LEVEL).await?;
+    store.wait_ready(TIMEOUT).await?;
     Ok(store)
 }
 
@@ -283,22 +282,10 @@ async fn old_and_new_proxies_share_configuration_during_an_upgrade() -> Result<(
     let mut names = vec!["original".to_owned()];
     eventually(TIMEOUT, || write_objects(&proxies[0], &names[0])).await?;
 
-    // The commands that the old version does not have must fail clearly.
-    let version = std::process::Command::new(&old_binary).arg("--version").output()?;
-    let (commands, message): (&[&str], &str) =
-        match String::from_utf8_lossy(&version.stdout).split(' ').nth(1) {
-            Some("0.1.0") => {
-                (&["cluster set --replicas=1", "tenant delete shop --yes"], "data nodes to be upgraded")
-            }
-            Some("0.2.0") => (&["cluster demote 1"], "runs an older version"),
-            _ => (&[], ""),
-        };
-    let metadata = format!("--metadata={}", cluster.metadata_addresses());
-    for command in commands {
-        let args: Vec<&str> = command.split(' ').chain([metadata.as_str()]).collect();
-        let error = run_tricord(&args).await.err().context(*command)?;
-        ensure!(error.to_string().contains(message), "{error}");
-    }
+    let metadata = cluster.metadata_addresses();
+    let finalize = ["cluster", "finalize", "--metadata", &metadata];
+    let error = run_tricord(&finalize).await.err().context("an old cluster was finalized")?;
+    ensure!(error.to_string().contains("runs an older version"), "{error}");
 
     // The second proxy keeps running the old version.
     cluster.set_binary(BINARY);
