@@ -78,10 +78,6 @@ async fn single_process_serves_status_page() -> Result<()> {
         ensure!(policy.contains(directive) && !policy.contains("unsafe"), "{policy}");
     }
 
-    for (path, redirect) in [("/ui/cluster", "status"), ("/ui/cluster/?tenant=a", "../status?tenant=a")] {
-        ensure!(get_as_browser(&client, path).await? == (307, redirect.to_owned()), "{path}");
-    }
-
     // Browsers are redirected to the web UI. Other clients get the usual 404.
     for (path, redirect) in
         [("/", "ui/overview"), ("/ui?tenant=a", "ui/overview?tenant=a"), ("/ui/", "overview")]

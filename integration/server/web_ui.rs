@@ -60,7 +60,6 @@ async fn unknown_paths_and_methods_get_the_usual_errors() -> Result<()> {
         ("GET", "/ui/unknown", 404, "not_found"),
         ("GET", "/ui/assets/unknown.js", 404, "not_found"),
         ("POST", "/ui/overview", 405, "bad_data"),
-        ("POST", "/ui/cluster", 405, "bad_data"),
         ("POST", "/api/v1/whoami", 405, "bad_data"),
     ] {
         let response = server.client().request(method, path, "").await?;

@@ -21,6 +21,7 @@ use clap::{Args, Subcommand};
 use tokio::time::timeout;
 use tricord_cli::client;
 use tricord_metadata_client::{ClusterHandle, Dialer, TcpDialer};
+use tricord_routing::{PREVIOUS_FORMAT_LEVEL, check_peer_level};
 use tricord_wire::proto::metadata as pb;
 
 use crate::cli::backup;
@@ -114,7 +115,7 @@ pub(crate) async fn connect(settings: &Settings) -> Result<ClusterHandle> {
     Ok(ClusterHandle::connect(&addresses)?)
 }
 
-/// Returns why a member does not respond, or `None` if it does.
+/// Returns why a member does not respond, or `None` if it does. Fails if its release is too old.
 async fn find_unreachable_reason(address: &str) -> Result<Option<String>> {
     let member = TcpDialer.metadata(address)?;
     // A member responds to this request in any state.
@@ -122,10 +123,15 @@ async fn find_unreachable_reason(address: &str) -> Result<Option<String>> {
         rpc_secret::discover(&[address.to_owned()]).await;
         member.raft(identity_request()).await
     };
-    Ok(match timeout(CONNECT_TIMEOUT, probe).await {
-        Ok(result) => result.err().map(|error| error.to_string()),
-        Err(_) => Some(format!("timed out after {} s", CONNECT_TIMEOUT.as_secs())),
-    })
+    let identity = match timeout(CONNECT_TIMEOUT, probe).await {
+        Ok(Ok(identity)) => identity,
+        Ok(Err(error)) => return Ok(Some(error.to_string())),
+        Err(_) => return Ok(Some(format!("timed out after {} s", CONNECT_TIMEOUT.as_secs()))),
+    };
+
+    let name = format!("metadata member {address}");
+    check_peer_level(&name, identity.format_level, PREVIOUS_FORMAT_LEVEL).map_err(anyhow::Error::msg)?;
+    Ok(None)
 }
 
 /// Probes the members and fails if none responds, so that commands do not wait for their full timeout.

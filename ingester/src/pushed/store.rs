@@ -10,8 +10,10 @@ use std::time::Duration;
 use quick_cache::sync::Cache;
 use tokio::sync::{Mutex, MutexGuard};
 use tokio::time::{sleep, timeout_at};
+use tricord_metadata_client::namespaces::PUSHED_GROUPS;
 use tricord_metadata_client::{ObjectCollection, Precondition};
 use tricord_model::{Batch, Labels, STALE_NAN, Tenant};
+use tricord_routing::not_finalized_message;
 use tricord_runtime::now_ms;
 use tricord_wire::{Error as WireError, ErrorKind};
 use xxhash_rust::xxh3::xxh3_64;
@@ -61,8 +63,8 @@ fn store_error(error: WireError) -> Error {
     match error.kind {
         ErrorKind::Limit => Error::TooLarge(error.message),
         ErrorKind::Corrupt => Error::Internal(error.message),
-        // This is the response while a metadata member runs release 0.3.0, which does not know the namespace.
-        ErrorKind::Invalid => unavailable(format!("{}; upgrade all metadata members", error.message)),
+        // Also the response of a metadata member that runs release 0.3.0, which does not know the namespace.
+        ErrorKind::Invalid => unavailable(not_finalized_message(PUSHED_GROUPS.description)),
         _ => unavailable(format!("the configuration store is unavailable: {}", error.message)),
     }
 }

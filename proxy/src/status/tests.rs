@@ -51,6 +51,7 @@ unused! {
     visit(HeartbeatRequest) -> HeartbeatResponse;
     propose(ProposeRequest) -> ProposeResponse;
     init(InitRequest) -> InitResponse;
+    finalize_upgrade(FinalizeUpgradeRequest) -> FinalizeUpgradeResponse;
     change_member(ChangeMemberRequest) -> ChangeMemberResponse;
     drain(DrainRequest) -> DrainResponse;
     gone(GoneRequest) -> GoneResponse;

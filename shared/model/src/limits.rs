@@ -72,22 +72,6 @@ impl LimitOverrides {
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
-
-    /// Returns whether all overridden limits exist at format level 1, the oldest level of cluster
-    /// compatibility. Releases at that level drop the overrides of all other limits.
-    #[must_use]
-    pub fn fits_format_level_1(&self) -> bool {
-        let Self { rate, burst, max_labels, max_label_name_bytes, max_label_value_bytes, .. } = *self;
-        *self
-            == Self {
-                rate,
-                burst,
-                max_labels,
-                max_label_name_bytes,
-                max_label_value_bytes,
-                ..Self::default()
-            }
-    }
 }
 
 /// Limit overrides by tenant name.

@@ -10,6 +10,7 @@ use clap::Args;
 use prost::Message;
 use tricord_cli::table;
 use tricord_metadata_client::{ClusterHandle, Dialer, NodeReports, TcpDialer, convert, discover_nodes};
+use tricord_routing::check_peer_level;
 use tricord_wire::proto::datanode::{ReadMirrorRequest, ReadMirrorResponse};
 use tricord_wire::proto::metadata as pb;
 
@@ -71,10 +72,10 @@ pub(super) async fn run(
     } else {
         node_reports.check_recoverable()?;
     }
-    ensure!(
-        identities.iter().all(|member| member.format_level >= node_reports.map.format_level),
-        "a new metadata member runs an older version than the cluster; upgrade it"
-    );
+    for (address, member) in members.iter().zip(&identities) {
+        let name = format!("metadata member {address}");
+        check_peer_level(&name, member.format_level, node_reports.map.format_level).map_err(anyhow::Error::msg)?;
+    }
 
     let cluster_id = &node_reports.map.cluster_id;
     let Some(confirmed) = &arguments.confirm else {

@@ -89,7 +89,7 @@ fn render_status(view: &ClusterView) -> String {
         states.join(", "),
         view.headline,
     );
-    for note in &view.notes {
+    for note in view.notes.iter().chain([&view.upgrade.message]) {
         header.push_str(&format!("{note}\n"));
     }
     let sections =
@@ -102,7 +102,7 @@ fn render_members(view: &ClusterView) -> String {
         let kind = if member.voter { "voter" } else { "learner" };
         let state = match (member.leader, member.answers) {
             (true, _) => "leader",
-            (false, Some(false)) => "unreachable",
+            (false, false) => "unreachable",
             _ => "",
         };
         vec![member.id.to_string(), member.rpc.clone(), kind.to_owned(), state.to_owned()]

@@ -101,7 +101,7 @@ test("the root, navigation and copied links stay below the prefix", () =>
     await poll("the link", async () =>
       (await page.evaluate(() => navigator.clipboard.readText())).startsWith(`${base}/ui/trace?`),
     );
-    await page.goto(`${base}/ui/cluster`);
+    await page.goto(`${base}/ui/status`);
     await assertShownAfterReload(page, "status", "Everything is in sync");
   }));
 
