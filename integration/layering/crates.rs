@@ -39,8 +39,87 @@ const SHARED_CRATES: &[(&str, &[&str])] = &[
     ("discovery", &["file-io", "http-client", "model", "relabel", "runtime", "yaml"]),
     ("operator", &["discovery", "model", "runtime", "yaml"]),
     ("metadata-client", &["file-io", "model", "routing", "wire", "cluster-status", "runtime", "auth"]),
-    ("sql", &["model", "series", "fragment", "wire", "runtime"]),
     ("testkit", &["model", "otlp", "platform"]),
+];
+
+/// The query and analysis crates, which belong to no role, each with its permitted dependencies.
+const QUERY_CRATES: &[(&str, &[&str])] = &[
+    (
+        "engine",
+        &[
+            "model",
+            "profile",
+            "routing",
+            "series",
+            "promql",
+            "logql",
+            "traceql",
+            "fragment",
+            "wire",
+            "runtime",
+            "telemetry",
+            "metadata-client",
+        ],
+    ),
+    ("sql", &["model", "series", "fragment", "wire", "runtime"]),
+    (
+        "sql-planner",
+        &[
+            "model",
+            "profile",
+            "series",
+            "promql",
+            "logql",
+            "traceql",
+            "fragment",
+            "wire",
+            "runtime",
+            "sql",
+            "engine",
+            "correlation",
+            "agent-control",
+        ],
+    ),
+    ("postgres", &["model", "runtime", "auth", "sql", "engine", "sql-planner"]),
+    (
+        "correlation",
+        &[
+            "api",
+            "model",
+            "profile",
+            "series",
+            "promql",
+            "logql",
+            "traceql",
+            "fragment",
+            "runtime",
+            "yaml",
+            "metadata-client",
+            "engine",
+            "trace-analysis",
+        ],
+    ),
+    ("trace-analysis", &["api", "model", "engine", "runtime", "traceql"]),
+    (
+        "incidents",
+        &["api", "correlation", "metadata-client", "model", "profile", "promql", "engine", "runtime", "yaml"],
+    ),
+    (
+        "agent-control",
+        &[
+            "api",
+            "model",
+            "promql",
+            "fragment",
+            "routing",
+            "runtime",
+            "wire",
+            "metadata-client",
+            "engine",
+            "correlation",
+        ],
+    ),
+    ("ui", &[]),
 ];
 
 /// Crates that belong to one role, each with that role and its permitted dependencies.
@@ -74,87 +153,9 @@ const ROLE_SUBCRATES: &[(&str, &str, &[&str])] = &[
     ),
     ("querier-span-metrics", "querier", &["model", "routing", "storage"]),
     (
-        "engine",
-        "proxy",
-        &[
-            "model",
-            "profile",
-            "routing",
-            "series",
-            "promql",
-            "logql",
-            "traceql",
-            "fragment",
-            "wire",
-            "runtime",
-            "telemetry",
-            "metadata-client",
-        ],
-    ),
-    (
         "federation",
         "proxy",
         &["model", "yaml", "fragment", "runtime", "http-client", "engine", "foreign-backends"],
-    ),
-    (
-        "correlation",
-        "proxy",
-        &[
-            "api",
-            "model",
-            "profile",
-            "series",
-            "promql",
-            "logql",
-            "traceql",
-            "fragment",
-            "runtime",
-            "yaml",
-            "metadata-client",
-            "engine",
-            "trace-analysis",
-        ],
-    ),
-    ("trace-analysis", "proxy", &["api", "model", "engine", "runtime", "traceql"]),
-    (
-        "incidents",
-        "proxy",
-        &["api", "correlation", "metadata-client", "model", "profile", "promql", "engine", "runtime", "yaml"],
-    ),
-    (
-        "sql-planner",
-        "proxy",
-        &[
-            "model",
-            "profile",
-            "series",
-            "promql",
-            "logql",
-            "traceql",
-            "fragment",
-            "wire",
-            "runtime",
-            "sql",
-            "engine",
-            "correlation",
-            "agent-control",
-        ],
-    ),
-    (
-        "agent-control",
-        "proxy",
-        &[
-            "api",
-            "model",
-            "promql",
-            "fragment",
-            "routing",
-            "runtime",
-            "wire",
-            "metadata-client",
-            "engine",
-            "correlation",
-        ],
     ),
     (
         "foreign-backends",
@@ -162,8 +163,6 @@ const ROLE_SUBCRATES: &[(&str, &str, &[&str])] = &[
         &["model", "series", "promql", "logql", "traceql", "fragment", "runtime", "remote-read", "yaml"],
     ),
     ("mcp", "proxy", &["api", "model", "runtime", "traceql"]),
-    ("postgres", "proxy", &["model", "runtime", "auth", "sql", "engine", "sql-planner"]),
-    ("ui", "proxy", &[]),
     ("ingest-types", "ingester", &["model", "wire"]),
     (
         "ingest-processing",
@@ -212,7 +211,7 @@ const ROLE_SUBCRATES: &[(&str, &str, &[&str])] = &[
     ),
 ];
 
-/// Crates that only the root package uses, each with its permitted dependencies.
+/// The parts of the binary, which may connect roles and which only the root package uses, each with its permitted dependencies.
 const ROOT_SUBCRATES: &[(&str, &[&str])] = &[
     (
         "cli",
@@ -279,7 +278,7 @@ const ROOT_SUBCRATES: &[(&str, &[&str])] = &[
     ),
 ];
 
-/// These crates depend only on `shared/` and their own subcrates, never on each other.
+/// These crates never depend on each other.
 const ROLES: &[&str] = &["ingester", "querier", "proxy", "metadata", "ruler", "backup"];
 
 /// The root package and the fuzz targets may depend on any crate.
@@ -299,6 +298,26 @@ fn crate_graph() -> DependencyGraph {
     packages().iter().map(edges_of).collect()
 }
 
+fn crate_names(layer: &[(&'static str, &[&str])]) -> BTreeSet<&'static str> {
+    layer.iter().map(|(name, _)| *name).collect()
+}
+
+/// Returns the crates that a role and its subcrates may use.
+fn available_to_role(role: &str) -> BTreeSet<&'static str> {
+    let mut available = crate_names(SHARED_CRATES);
+    available.remove("testkit");
+
+    let subcrates = ROLE_SUBCRATES.iter().filter(|(_, owner, _)| *owner == role);
+    available.extend(subcrates.map(|(subcrate, ..)| *subcrate));
+
+    match role {
+        "proxy" => available.extend(crate_names(QUERY_CRATES)),
+        "querier" => available.extend(["sql"]),
+        _ => {}
+    }
+    available
+}
+
 /// Returns every edge that the rules forbid.
 fn forbidden_edges(edges: &DependencyGraph) -> Vec<String> {
     let mut violations = Vec::new();
@@ -306,6 +325,7 @@ fn forbidden_edges(edges: &DependencyGraph) -> Vec<String> {
         let subcrates = ROLE_SUBCRATES.iter().map(|(subcrate, _, allowed)| (subcrate, allowed));
         let mut listed = SHARED_CRATES
             .iter()
+            .chain(QUERY_CRATES)
             .chain(ROOT_SUBCRATES)
             .map(|(listed, allowed)| (listed, allowed))
             .chain(subcrates);
@@ -314,13 +334,7 @@ fn forbidden_edges(edges: &DependencyGraph) -> Vec<String> {
             None if name == "bench" => BTreeSet::from(["model", "platform", "testkit"]),
             None if name == "import" => BTreeSet::from(["file-io", "model", "remote-read"]),
             None if name == "demo" => BTreeSet::new(),
-            None if ROLES.contains(&name.as_str()) => {
-                let shared =
-                    SHARED_CRATES.iter().map(|(shared, _)| *shared).filter(|shared| *shared != "testkit");
-                let role_subcrates =
-                    ROLE_SUBCRATES.iter().filter(|(_, role, _)| role == name).map(|(subcrate, ..)| *subcrate);
-                shared.chain(role_subcrates).collect()
-            }
+            None if ROLES.contains(&name.as_str()) => available_to_role(name),
             None => {
                 violations.push(format!("{name} is in no layer: add it to the rules"));
                 continue;
@@ -339,12 +353,38 @@ fn forbidden_edges(edges: &DependencyGraph) -> Vec<String> {
 fn crates_depend_only_on_permitted_crates() {
     let edges = crate_graph();
     assert!(
-        edges.len() > SHARED_CRATES.len() + ROLE_SUBCRATES.len() + ROLES.len(),
+        edges.len() > SHARED_CRATES.len() + QUERY_CRATES.len() + ROLE_SUBCRATES.len() + ROLES.len(),
         "cargo lists too few crates: {:?}",
         edges.keys()
     );
     assert!(edges["storage"].contains("rocks"), "a known dependency is missing from the graph: {edges:?}");
     assert_eq!(forbidden_edges(&edges), Vec::<String>::new());
+}
+
+#[test]
+fn permitted_dependencies_respect_the_layers() {
+    let check = |name: &str, permitted: &[&str], available: &BTreeSet<&str>| {
+        for used in permitted {
+            assert!(available.contains(*used), "{name} -> {used} violates the dependency rules");
+        }
+    };
+    let shared = crate_names(SHARED_CRATES);
+    let outside_roles = &shared | &crate_names(QUERY_CRATES);
+
+    for (name, permitted) in SHARED_CRATES {
+        check(name, permitted, &shared);
+    }
+    for (name, permitted) in QUERY_CRATES {
+        check(name, permitted, &outside_roles);
+    }
+    for (name, role, permitted) in ROLE_SUBCRATES {
+        check(name, permitted, &available_to_role(role));
+    }
+
+    let binary = crate_names(ROOT_SUBCRATES);
+    for (name, permitted) in ROOT_SUBCRATES {
+        assert!(permitted.iter().all(|used| !binary.contains(*used)), "{name} uses a part of the binary");
+    }
 }
 
 #[test]
@@ -381,10 +421,15 @@ fn forbidden_edges_are_reported() {
         ("storage", "runtime"),
         ("ruler", "engine"),
         ("engine", "http-server"),
+        ("engine", "proxy"),
+        ("querier", "engine"),
+        ("ingester", "sql"),
+        ("proxy", "stored-config"),
     ] {
         assert_eq!(forbidden_edges(&edge(from, to)), [format!("{from} -> {to}")]);
     }
     assert!(forbidden_edges(&edge("proxy", "fragment")).is_empty());
+    assert!(forbidden_edges(&edge("proxy", "engine")).is_empty());
     assert!(forbidden_edges(&edge("querier", "storage")).is_empty());
     assert!(forbidden_edges(&edge("", "querier")).is_empty(), "the root package may depend on any role");
     assert_eq!(forbidden_edges(&edge("common", "model")).len(), 1);
