@@ -30,23 +30,13 @@ pub(crate) fn now_ms() -> i64 {
 
 /// A background task that writes consecutive serial numbers to [`ORACLE_SERIES`] series.
 ///
-/// The async constructors return once every signal has an acknowledged write, so the caller can inject a fault
+/// The constructors return once every signal has an acknowledged write, so the caller can inject a fault
 /// or finish the writer immediately.
 pub(crate) struct OracleWriter {
     senders: SenderGroup,
     task: JoinHandle<AckLog>,
-    other_signals: Option<(JoinHandle<LineOracle>, JoinHandle<SpanOracle>)>,
-}
-
-struct LogAndSpanRates {
-    lines_per_s: f64,
-    spans_per_s: f64,
-}
-
-impl Default for LogAndSpanRates {
-    fn default() -> Self {
-        Self { lines_per_s: DEFAULT_LINES_PER_S, spans_per_s: DEFAULT_SPANS_PER_S }
-    }
+    lines: JoinHandle<LineOracle>,
+    spans: JoinHandle<SpanOracle>,
 }
 
 /// The outcome of all writes of an [`OracleWriter`].
@@ -65,17 +55,7 @@ pub(crate) struct AckLog {
 impl OracleWriter {
     /// Starts a writer that sends samples as fast as it can, one request at a time.
     pub(crate) async fn start(client: TestClient) -> Result<Self> {
-        Self::start_without_waiting(client).wait_for_acks().await
-    }
-
-    /// Like [`OracleWriter::start`], for a cluster that does not accept every signal yet.
-    pub(crate) fn start_without_waiting(client: TestClient) -> Self {
-        Self::spawn(client, None, Some(LogAndSpanRates::default()))
-    }
-
-    /// Starts a writer without log lines, which older versions do not support, and without spans.
-    pub(crate) async fn samples_only(client: TestClient) -> Result<Self> {
-        Self::spawn(client, None, None).wait_for_acks().await
+        Self::spawn(client, None, DEFAULT_LINES_PER_S, DEFAULT_SPANS_PER_S).wait_for_acks().await
     }
 
     /// Starts a writer that sends `samples_per_s` samples per second. After a slow request, it catches up
@@ -92,19 +72,14 @@ impl OracleWriter {
         spans_per_s: f64,
     ) -> Result<Self> {
         let interval = Duration::from_secs_f64(ORACLE_SERIES as f64 / samples_per_s);
-        Self::spawn(client, Some(interval), Some(LogAndSpanRates { lines_per_s, spans_per_s }))
-            .wait_for_acks()
-            .await
+        Self::spawn(client, Some(interval), lines_per_s, spans_per_s).wait_for_acks().await
     }
 
-    fn spawn(client: TestClient, interval: Option<Duration>, other_signals: Option<LogAndSpanRates>) -> Self {
+    fn spawn(client: TestClient, interval: Option<Duration>, lines_per_s: f64, spans_per_s: f64) -> Self {
         let mut senders = SenderGroup::default();
-        let send = |other_signals: LogAndSpanRates| {
-            let lines = LineOracle::send(client.clone(), other_signals.lines_per_s, senders.add("lines"));
-            let spans = SpanOracle::send(client.clone(), other_signals.spans_per_s, senders.add("spans"));
-            (tokio::spawn(lines), tokio::spawn(spans))
-        };
-        let other_signals = other_signals.map(send);
+        let lines = tokio::spawn(LineOracle::send(client.clone(), lines_per_s, senders.add("lines")));
+        let spans = tokio::spawn(SpanOracle::send(client.clone(), spans_per_s, senders.add("spans")));
+
         let state = senders.add("samples");
         let task = tokio::spawn(async move {
             let mut ack_log = AckLog { start_ms: now_ms(), ..AckLog::default() };
@@ -127,11 +102,11 @@ impl OracleWriter {
             }
             ack_log
         });
-        Self { senders, task, other_signals }
+        Self { senders, task, lines, spans }
     }
 
     /// Waits until every signal has an acknowledged write.
-    pub(crate) async fn wait_for_acks(self) -> Result<Self> {
+    async fn wait_for_acks(self) -> Result<Self> {
         if let Err(error) = self.senders.wait_for_acks().await {
             let ack_log = self.finish().await?;
             bail!("{error:#}: {:?}", ack_log.errors.last());
@@ -142,12 +117,10 @@ impl OracleWriter {
     pub(crate) async fn finish(self) -> Result<AckLog> {
         self.senders.stop();
         let mut ack_log = self.task.await?;
-        if let Some((lines, spans)) = self.other_signals {
-            let (mut lines, mut spans) = (lines.await?, spans.await?);
-            ack_log.errors.append(&mut lines.errors);
-            ack_log.errors.append(&mut spans.errors);
-            (ack_log.lines, ack_log.spans) = (Some(lines), Some(spans));
-        }
+        let (mut lines, mut spans) = (self.lines.await?, self.spans.await?);
+        ack_log.errors.append(&mut lines.errors);
+        ack_log.errors.append(&mut spans.errors);
+        (ack_log.lines, ack_log.spans) = (Some(lines), Some(spans));
         Ok(ack_log)
     }
 }

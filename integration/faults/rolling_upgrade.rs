@@ -1,4 +1,5 @@
-//! A rolling upgrade from an older version to this one, one process at a time and under load.
+//! A rolling upgrade from the previous release under load, with crashes while versions are mixed, and in an order of
+//! roles that the manual does not recommend. `bench/rehearsal/rollback.py` tests the documented procedure.
 
 use std::time::Duration;
 
@@ -26,25 +27,22 @@ async fn restart_stateless_roles(cluster: &mut LocalCluster) -> Result<()> {
     Ok(())
 }
 
-/// `SOAK_OLD_BINARY` is the path of the older binary. If the ingester and the proxy are upgraded first, log
-/// lines reach data nodes that may not support logs. Clients must then get retryable errors until all nodes
-/// are upgraded.
+/// `SOAK_OLD_BINARY` is the path of the previous release.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "soak test; needs SOAK_OLD_BINARY"]
-async fn upgrades_an_older_build_under_load() -> Result<()> {
+async fn upgrades_in_any_order_despite_crashes() -> Result<()> {
     let old_binary = std::env::var("SOAK_OLD_BINARY").context("SOAK_OLD_BINARY is not set")?;
     for (stateless_first, order) in [(false, ["metadata", "querier"]), (true, ["querier", "metadata"])] {
         let mut cluster = LocalCluster::start(&old_binary, &ClusterTopology::default()).await?;
         let (ingester, proxy) = ingester_and_proxy(&cluster)?;
         let metadata = cluster.metadata_addresses();
         cluster.set_binary(BINARY);
-        let writer = if stateless_first {
+        if stateless_first {
             restart_stateless_roles(&mut cluster).await?;
-            OracleWriter::start_without_waiting(ingester.clone())
-        } else {
-            OracleWriter::samples_only(ingester.clone()).await?
-        };
+        }
+        let writer = OracleWriter::start(ingester.clone()).await?;
         eventually(TIMEOUT, || check_readable(proxy.clone())).await?;
+
         for name in order.iter().flat_map(|role| (1..=3).map(move |n| format!("{role}-{n}"))) {
             eventually(TIMEOUT, || check_healthy(&metadata))
                 .await
@@ -67,14 +65,13 @@ async fn upgrades_an_older_build_under_load() -> Result<()> {
                 cluster.restart(&name).await?;
             }
         }
+
         eventually(TIMEOUT, || check_healthy(&metadata)).await?;
-        if stateless_first {
-            eventually(TIMEOUT, || write_probe_lines(&ingester)).await.context("log lines at the end")?;
-        }
-        let ack_log = writer.wait_for_acks().await?.finish().await?;
+        let ack_log = writer.finish().await?;
         println!("{order:?}: {} samples, {} writes rejected", ack_log.sample_count(), ack_log.errors.len());
-        let retryable = |error: &&String| error.contains("503") || error.contains("429");
-        ensure!(ack_log.errors.iter().all(|error| retryable(&error)), "{:?}", ack_log.errors);
+        let is_retryable = |error: &String| error.contains("503") || error.contains("429");
+        ensure!(ack_log.errors.iter().all(is_retryable), "{:?}", ack_log.errors);
+
         restart_stateless_roles(&mut cluster).await?;
         eventually(TIMEOUT, || ack_log.check_stored(&proxy)).await?;
         write_probe(&ingester).await?;
