@@ -19,7 +19,7 @@ from bench.lab.stack import Stack
 from bench.rehearsal import settings
 from bench.rehearsal.application import Forwarder, scrape_job
 from bench.rehearsal.cluster import ALL_ROLES, Cluster, install, run
-from bench.rehearsal.downgrade import check_downgrade_is_refused
+from bench.rehearsal.rollback import check_downgrade_is_refused
 from bench.rehearsal.ledger import Backup, Ledger
 from bench.rehearsal.notifications import INCIDENT, Inbox
 from bench.rehearsal.report import check, log, run_in_directory, wait_for
