@@ -21,8 +21,6 @@ from bench.servers import Server, start_at
 ROLES = ["metadata", "querier", "ingester", "proxy"]
 ALL_ROLES = "all"
 COMMAND_TIMEOUT_S = 600
-# The pause after the upgrade of each role, in which rules and notifications run with mixed versions.
-MIXED_VERSIONS_S = 30
 METRIC_LINE = re.compile(r"^(\w+)(?:\{.*\})? (\S+)$", re.MULTILINE)
 
 
@@ -99,7 +97,7 @@ class Process:
         return request(("127.0.0.1", self.port), "/health/ready")[0] == 200
 
     def wait_until_ready(self) -> None:
-        wait_for(f"{self.name} to be ready", self.is_ready)
+        wait_for(f"{self.name} to be ready", self.is_ready, interval_s=0.2)
 
     def terminate(self) -> None:
         child = self.server.process
@@ -206,34 +204,16 @@ class Cluster:
             check("panicked" not in text, f"{output} reports a panic")
             check("same cluster ID" not in text, f"{output} reports a copied cluster")
 
-    def restart(self, role: str) -> None:
-        for process in self.running(role):
-            process.terminate()
+    def restart(self, role: str, crash_first: bool = False) -> None:
+        """Restarts the role's processes with `self.binary`, one at a time."""
+        for index, process in enumerate(self.running(role)):
+            if crash_first and index == 0:
+                log(f"killing {process.name}")
+                process.kill()
+            else:
+                process.terminate()
             process.start(self.binary)
             process.wait_until_ready()
-
-    def upgrade(self, binary: Path) -> None:
-        old_level = self.status()["format_level"]
-        self.binary = binary
-
-        # Processes of 0.3.0 do not send the RPC secret.
-        for process in self.processes:
-            process.variables["TRICORD_RPC_SECRET_OPTIONAL"] = "true"
-        for role in ROLES:
-            self.restart(role)
-            log(f"upgraded the role {role}")
-            time.sleep(MIXED_VERSIONS_S)
-
-        for process in self.processes:
-            del process.variables["TRICORD_RPC_SECRET_OPTIONAL"]
-        for role in ROLES:
-            self.restart(role)
-
-        self.wait_until_healthy()
-        wait_for(
-            f"a format level above {old_level}",
-            lambda: self.status()["format_level"] > old_level,
-        )
 
     def kill_node(self, node: str) -> None:
         log(f"killing node {node}")

@@ -9,19 +9,18 @@ import json
 import math
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 
 from bench.lab.network import spawn
+from bench.rehearsal import spans
 from bench.rehearsal.client import Client
-from bench.rehearsal.report import check, log
+from bench.rehearsal.report import check, log, poll_until
 from bench.rehearsal.settings import TENANTS
 
 DAY_S = 86400
 SERIES = 20
 STREAMS = 4
-SPANS_PER_TRACE = 3
-RESOURCE = {"attributes": [{"key": "service.name", "value": {"stringValue": "ledger"}}]}
 SERIES_SELECTOR = '{source="ledger"}'
 # A regular expression for the services whose logs, spans and profiles are in a ledger.
 SERVICES = "ledger.*"
@@ -29,6 +28,9 @@ PROFILES = f'process_cpu:cpu:nanoseconds:cpu:nanoseconds{{service_name=~"{SERVIC
 # The default sample rate of folded stacks is 100 Hz.
 PROFILE_SAMPLE_NS = 10**7
 HISTORY_DAYS = 7
+# Every third batch is this old, so it is late data for a day in the cold tier.
+BACKDATE_DAYS = 3
+SPAN_METRICS_TIMEOUT_S = 120
 
 # The signal, the time in milliseconds, and the content.
 Record = tuple[str, int, str]
@@ -39,8 +41,9 @@ def format_series(name: str, labels: dict[str, str]) -> str:
     return f"{name}{{{pairs}}}"
 
 
-def upload(client: Client, path: str, body: str, content_type: str) -> None:
-    response = client.send(path, body.encode(), content_type)
+def upload(client: Client, path: str, body: str | bytes, content_type: str) -> None:
+    content = body.encode() if isinstance(body, str) else body
+    response = client.send(path, content, content_type)
     check(b"rejected" not in response, f"{path} rejected records: {response!r}")
 
 
@@ -55,8 +58,6 @@ class Ledger:
     def __init__(self, tenant: str, client: Client) -> None:
         self.tenant = tenant
         self.client = client
-        # Every third batch is this many days old, so that it belongs in the cold tier.
-        self.backdate_days = 3
         self.sent_s: dict[Record, float] = {}
         self.acknowledged_s: dict[Record, float] = {}
         self.stopped = threading.Event()
@@ -68,7 +69,7 @@ class Ledger:
 
     def _write_forever(self) -> None:
         for serial in itertools.count(TENANTS.index(self.tenant) * 10**7 + 1):
-            age_s = self.backdate_days * DAY_S if serial % 3 == 0 else 0
+            age_s = BACKDATE_DAYS * DAY_S if serial % 3 == 0 else 0
             try:
                 self._write_batch(serial, int((time.time() - age_s) * 1000))
             except RuntimeError as error:
@@ -81,7 +82,7 @@ class Ledger:
         self,
         records: list[Record],
         path: str,
-        body: str,
+        body: str | bytes,
         content_type: str = "application/json",
     ) -> None:
         self.sent_s.update(dict.fromkeys(records, time.time()))
@@ -112,26 +113,14 @@ class Ledger:
         ]
         self._write(lines, "/loki/api/v1/push", json.dumps({"streams": streams}))
 
-        span_ids = [f"{serial:08x}{slot + 1:08x}" for slot in range(SPANS_PER_TRACE)]
-        spans = [
-            {
-                # The trace IDs are the same in all tenants.
-                "traceId": f"{serial % 10**7:032x}",
-                "spanId": span_id,
-                "parentSpanId": parent_id,
-                "name": "write",
-                "startTimeUnixNano": time_ns,
-                "endTimeUnixNano": str((time_ms + 5) * 10**6),
-            }
-            for parent_id, span_id in itertools.pairwise(["", *span_ids])
-        ]
-        traces = {
-            "resourceSpans": [{"resource": RESOURCE, "scopeSpans": [{"spans": spans}]}]
-        }
         self._write(
-            [("span", time_ms, span_id) for span_id in span_ids],
+            [
+                ("span", time_ms, spans.format_span_id(serial, slot))
+                for slot in range(spans.SPANS_PER_TRACE)
+            ],
             "/v1/traces",
-            json.dumps(traces),
+            spans.encode_trace(serial, time_ms),
+            "application/x-protobuf",
         )
 
         if serial % 5 == 0:
@@ -153,7 +142,9 @@ class Ledger:
         }
 
         end_s = int(time.time()) + 1
-        stored = list(read_records(reader, end_s - HISTORY_DAYS * DAY_S, end_s))
+        start_s = end_s - HISTORY_DAYS * DAY_S
+        stored = list(read_records(reader, start_s, end_s))
+        calls = list(search_spans(reader, spans.CALL_QUERY, start_s, end_s))
         last_s = backup.end_s if backup else math.inf
         allowed = {
             record for record, time_s in self.sent_s.copy().items() if time_s < last_s
@@ -161,10 +152,48 @@ class Ledger:
 
         place = f"{place}, {self.tenant}"
         check_records(place, stored, required, allowed)
+        check_records(
+            f"{place}, calls", calls, select_calls(required), select_calls(allowed)
+        )
 
         counts = collections.Counter(signal for signal, _, _ in required)
         check(len(counts) == 4, f"{place}: the ledger lacks a signal")
         log(f"{place}: compared {dict(counts)}")
+
+    def compare_span_metrics(self, place: str, reader: Client) -> None:
+        """Waits until all acknowledged traces are counted, and checks that no more are counted than were sent.
+
+        The comparison is exact after `stop`. The counts are totals, so it then covers the whole run.
+        """
+        acknowledged = len(select_calls(self.acknowledged_s.copy()))
+
+        def is_complete() -> bool:
+            counts = spans.read_counts(reader)
+            return all(
+                counts.get(key, 0) >= acknowledged * increment
+                for key, increment in spans.COUNTS_PER_TRACE.items()
+            )
+
+        has_all = poll_until(is_complete, SPAN_METRICS_TIMEOUT_S, 1)
+        counts = spans.read_counts(reader)
+        sent = len(select_calls(self.sent_s.copy()))
+        has_excess = any(
+            count > sent * spans.COUNTS_PER_TRACE.get(key, 0)
+            for key, count in counts.items()
+        )
+
+        figures = f"{place}, {self.tenant}: {acknowledged} to {sent} traces have the span metrics {counts}"
+        check(has_all and not has_excess, figures)
+        log(figures)
+
+
+def select_calls(records: Iterable[Record]) -> set[Record]:
+    """Returns the server span of each trace."""
+    return {
+        (signal, time_ms, content)
+        for signal, time_ms, content in records
+        if signal == "span" and spans.is_server_span(content)
+    }
 
 
 def check_records(
@@ -182,6 +211,17 @@ def check_records(
             not records,
             f"{place}: {len(records)} records are {problem}, such as {sorted(records)[:5]}",
         )
+
+
+def search_spans(
+    reader: Client, query: str, start_s: int, end_s: int
+) -> Iterator[Record]:
+    search = reader.get(
+        "/tempo/api/search", q=query, limit=10_000, spss=100, start=start_s, end=end_s
+    )
+    for trace in search["traces"]:
+        for span in trace["spanSets"][0]["spans"]:
+            yield "span", int(span["startTimeUnixNano"]) // 10**6, span["spanID"]
 
 
 def read_records(reader: Client, start_s: int, end_s: int) -> Iterator[Record]:
@@ -203,16 +243,8 @@ def read_records(reader: Client, start_s: int, end_s: int) -> Iterator[Record]:
         for time_ns, line, *_ in stream["values"]:
             yield "line", int(time_ns) // 10**6, line
 
-    search = reader.get(
-        "/tempo/api/search",
-        q=f'{{resource.service.name=~"{SERVICES}"}}',
-        limit=10_000,
-        spss=100,
-        **period,
-    )
-    for trace in search["traces"]:
-        for span in trace["spanSets"][0]["spans"]:
-            yield "span", int(span["startTimeUnixNano"]) // 10**6, span["spanID"]
+    query = f'{{resource.service.name=~"{SERVICES}"}}'
+    yield from search_spans(reader, query, start_s, end_s)
 
     for profile in reader.get(
         "/api/v1/profiles/list", query=PROFILES, limit=10_000, **period

@@ -64,11 +64,14 @@ def poll_until(poll: Callable[[], T], timeout_s: float, interval_s: float) -> T:
 
 
 def wait_for(
-    description: str, poll: Callable[[], T], timeout_s: float = TIMEOUT_S
+    description: str,
+    poll: Callable[[], T],
+    timeout_s: float = TIMEOUT_S,
+    interval_s: float = 1,
 ) -> T:
     """Returns the first true result of `poll`. After the timeout, records a failure and returns the last result."""
     started = time.monotonic()
-    result = poll_until(poll, timeout_s, 1)
+    result = poll_until(poll, timeout_s, interval_s)
 
     check(result, f"timeout while waiting for {description}")
     log(f"waited {time.monotonic() - started:.0f} s for {description}")

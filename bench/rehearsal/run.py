@@ -1,12 +1,10 @@
-"""Rehearses a release: upgrades a cluster under load, breaks the application and a node, and restores backups.
+"""Rehearses a release: upgrades a cluster under load, goes back and forward again, breaks the application and a node, and restores backups.
 
 While it runs, the web UI is at the base port, for the user `operator` with the password `rehearsal`.
 """
 
 import argparse
 import contextlib
-import itertools
-import json
 import re
 import time
 from collections.abc import Iterator
@@ -18,18 +16,17 @@ from bench.lab.network import spawn
 from bench.lab.stack import Stack
 from bench.rehearsal import settings
 from bench.rehearsal.application import Forwarder, scrape_job
-from bench.rehearsal.cluster import ALL_ROLES, Cluster, install, run
-from bench.rehearsal.rollback import check_downgrade_is_refused
-from bench.rehearsal.ledger import Backup, Ledger
-from bench.rehearsal.notifications import INCIDENT, Inbox
+from bench.rehearsal.cluster import install
+from bench.rehearsal.deployment import Deployment
+from bench.rehearsal.notifications import INCIDENT
 from bench.rehearsal.report import check, log, run_in_directory, wait_for
 from bench.rehearsal.resources import ResourceMonitor
-from bench.rehearsal.settings import RULE_INTERVAL_S, TENANTS, connect
+from bench.rehearsal.rollback import Rollback
+from bench.rehearsal.settings import TENANTS, connect
 from bench.servers import start_at
 
-DASHBOARD = (
-    Path(__file__).resolve().parents[2] / "deploy/monitoring/dashboards/cluster.json"
-)
+# The pause after each role has changed its release, in which rules and notifications run with mixed versions.
+MIXED_VERSIONS_S = 30
 # With this seed, each fault fails well over 5% of the gateway's requests.
 SEED = 4
 DEFAULT_FAULTS = "deployment-throws,api-500,column-renamed"
@@ -54,11 +51,7 @@ class Rehearsal:
         self, old: Path, new: Path, base_port: int, cleanup: contextlib.ExitStack
     ) -> None:
         """Starts the application, the old release and the load."""
-        self.old = old
         self.new = new
-        self.inbox = Inbox(("127.0.0.1", base_port + 2))
-        self.cluster = Cluster(old, base_port)
-        cleanup.callback(self.cluster.close)
 
         Path("lab").mkdir()
         self.stack = Stack(0, str(SEED), Path("lab").resolve(), Forwarder)
@@ -96,35 +89,26 @@ class Rehearsal:
             "prometheus.yaml",
             {"global": {"scrape_interval": "15s"}, "scrape_configs": jobs},
         )
-        for tenant in TENANTS:
-            settings.write_tenant_files(tenant, self.inbox.url)
-        settings.write_cluster_settings(self.cluster.query_url)
-        # This alert must stay active through the upgrade and the loss of a node.
-        self.lasting_alert = self.inbox.expect(
-            "platform", "LedgerIsWritten", "the ledger"
+
+        self.deployment = Deployment(
+            old, base_port, cleanup, scrape_config="velo@prometheus.yaml"
         )
-        self.cluster.start()
+        self.rollback = Rollback(self.deployment, new, MIXED_VERSIONS_S)
+        self.cluster = self.deployment.cluster
+        self.inbox = self.deployment.inbox
 
         self.readers = {
             tenant: connect(self.cluster.query_url, tenant) for tenant in TENANTS
         }
-        self.ledgers = [
-            Ledger(tenant, connect(self.cluster.write_url, tenant))
-            for tenant in TENANTS
-        ]
         spawn(self.forwarder.forward_forever, connect(self.cluster.write_url, "velo"))
         self.monitor = ResourceMonitor(self.cluster)
         cleanup.callback(self.monitor.stop)
 
     def run(self, duration_s: float, faults: list[str]) -> None:
         started_s = time.time()
-        wait_for(
-            "the old release's first notification", lambda: self.lasting_alert.alerts
-        )
         time.sleep(max(60, duration_s / 20))
 
-        self.move_day_to_cold_tier()
-        self.upgrade()
+        self.rollback.run()
         self.configure()
         time.sleep(max(0, started_s + BASELINE_S - time.time()))
 
@@ -134,17 +118,17 @@ class Rehearsal:
         with self.fault("cache-stopped", "RedisDown"):
             self.cluster.kill_node("1")
         self.cluster.replace_node("1")
-        self.compare("the repaired cluster", self.cluster.query_url)
+        self.deployment.compare("the repaired cluster")
 
-        self.move_day_to_cold_tier()
-        with self.restore(self.new, self.back_up("new-backup")) as url:
+        self.deployment.compact()
+        with self.deployment.restore_backup(self.new, "new-backup") as url:
             self.check_configuration(url)
 
         log("continuing the load")
         ended = [
             entry
             for entry in self.inbox.expectations
-            if entry.alerts and entry is not self.lasting_alert
+            if entry.alerts and entry is not self.deployment.lasting_alert
         ]
         wait_for(
             "all incidents to be resolved",
@@ -155,80 +139,24 @@ class Rehearsal:
         log(f"the load has run for {(time.time() - started_s) / 60:.0f} minutes")
         self.finish()
 
-    def move_day_to_cold_tier(self) -> None:
-        def count_moves() -> float:
-            nodes = self.cluster.running("querier", ALL_ROLES)
-            return sum(
-                node.read_metrics()["tricord_cold_moved_days_total"] for node in nodes
-            )
-
-        connect(self.cluster.query_url, "operator").send("/api/v1/admin/merge", b"")
-        wait_for("data to reach the cold tier", count_moves)
-        log(f"the data nodes have uploaded {count_moves():.0f} days of shards")
-
-    def back_up(self, location: str) -> Backup:
-        start_s = time.time()
-        self.cluster.admin("backup", f"--into={location}")
-        backup = Backup(location, start_s, time.time())
-
-        log(run(self.cluster.binary, "check", location))
-        return backup
-
-    @contextlib.contextmanager
-    def restore(self, binary: Path, backup: Backup) -> Iterator[str]:
-        file = settings.write_storage_settings(f"restored-{backup.location}")
-        with self.cluster.restore(binary, file, backup.location) as url:
-            self.compare(f"the restored {backup.location}", url, backup)
-            yield url
-
-    def compare(self, place: str, url: str, backup: Backup | None = None) -> None:
-        for ledger in self.ledgers:
-            ledger.compare(place, connect(url, ledger.tenant), backup)
-
-    def upgrade(self) -> None:
-        run(self.new, "rules", "check", *(f"{tenant}-rules.yaml" for tenant in TENANTS))
-        run(self.new, "config", "--config=cluster.yaml")
-        run(self.new, "check-web-config", "web.yaml", "--access=access.yaml")
-        backup = self.back_up("old-backup")
-        self.cluster.wait_until_healthy()
-
-        self.cluster.upgrade(self.new)
-        self.compare("the upgraded cluster", self.cluster.query_url)
-        for ledger in self.ledgers:
-            ledger.backdate_days += 1
-
-        with self.restore(self.old, backup):
-            pass
-        for role in ("metadata", "querier"):
-            check_downgrade_is_refused(self.cluster, self.old, role)
-
     def configure(self) -> None:
-        """Enables the features that the old release lacks."""
-        settings.write_cluster_settings(
-            self.cluster.query_url, incident_notifications="critical"
-        )
-        self.cluster.restart("proxy")
+        """Pushes a group, which the old release cannot do, and creates the SLO."""
+        writer = connect(self.cluster.write_url, "velo")
+        writer.send("/metrics/job/billing", b"billed_trips 42\n", "text/plain", "PUT")
 
-        dashboard = {"dashboard": json.loads(DASHBOARD.read_text()), "overwrite": True}
-        self.readers["velo"].send(
-            "/grafana/api/dashboards/db", json.dumps(dashboard).encode()
-        )
         self.readers["velo"].send(
             "/api/v1/slos/gateway", b"{service: gateway, objective: 99}", method="PUT"
         )
 
     def check_configuration(self, url: str) -> None:
-        """Checks the dashboard, and compares the SLO with the gateway's spans."""
+        """Checks the pushed group, and compares the SLO with the gateway's spans."""
         owner = connect(url, "velo")
-        dashboard = json.loads(DASHBOARD.read_text())
-        stored = owner.get(f"/grafana/api/dashboards/uid/{dashboard['uid']}")
-        is_intact = stored["dashboard"]["panels"] == dashboard["panels"]
-        check(is_intact, f"{url}: the dashboard has changed")
+        pushed = [series["value"][1] for series in owner.query("billed_trips")]
+        check(pushed == ["42"], f"{url}: the pushed group has the values {pushed}")
 
         other = connect(url, "platform")
         check(
-            not other.get("/grafana/api/search"),
-            f"{url}: the dashboard crossed tenants",
+            not other.query("billed_trips"), f"{url}: the pushed group crossed tenants"
         )
         check(
             not other.get("/api/v1/slos")["data"]["slos"],
@@ -294,23 +222,9 @@ class Rehearsal:
                 lambda: self.readers["velo"].get(path)["data"].get("recovered"),
             )
 
-    def check_recorded_series(self, tenant: str) -> None:
-        [series] = self.readers[tenant].query("ledger:series[1d]")
-        times_s = [time_s for time_s, _ in series["values"]]
-        gap_s = max(later - earlier for earlier, later in itertools.pairwise(times_s))
-        check(
-            gap_s < RULE_INTERVAL_S + 1,
-            f"the recorded series of {tenant} has a gap of {gap_s:.0f} s",
-        )
-        check(
-            time.time() - times_s[-1] < 4 * RULE_INTERVAL_S,
-            f"the recording rule of {tenant} has stopped",
-        )
-
     def finish(self) -> None:
         self.monitor.stop()
         self.monitor.check_levels()
-        self.inbox.check_watchdogs()
         self.cluster.wait_until_healthy()
         self.check_configuration(self.cluster.query_url)
 
@@ -319,20 +233,13 @@ class Rehearsal:
             [{"haproxy", "postgres", "redis", "rabbitmq", "node"}, set()],
             strict=True,
         ):
-            self.check_recorded_series(tenant)
             scraped = {
                 series["metric"]["job"]
                 for series in self.readers[tenant].query("up == 1")
             }
             check(scraped == jobs, f"{tenant} has the scrape jobs {scraped}")
 
-        for ledger in self.ledgers:
-            ledger.stop()
-            log(
-                f"{ledger.tenant}: {ledger.client.retries} retries, and the slowest write took {ledger.client.slowest_s:.1f} s"
-            )
-        self.compare("the cluster", self.cluster.query_url)
-        self.cluster.check_processes()
+        self.deployment.finish()
 
 
 def main() -> None:
@@ -345,7 +252,7 @@ def main() -> None:
         "--minutes",
         type=float,
         default=60,
-        help="the minimum duration of the load; a trial with 0 takes about 25",
+        help="the minimum duration of the load; a trial with 0 takes about 40",
     )
     parser.add_argument(
         "--faults",

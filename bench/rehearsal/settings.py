@@ -98,15 +98,24 @@ def write_tenant_files(tenant: str, webhook_url: str) -> None:
     write(f"{tenant}-alertmanager.yaml", {"route": route, "receivers": [receiver]})
 
 
-def write_cluster_settings(external_url: str, **rules: object) -> str:
-    def per_tenant(kind: str) -> list[str]:
-        return [f"{tenant}@{tenant}-{kind}.yaml" for tenant in TENANTS]
-
+def write_cluster_settings(external_url: str, **more: object) -> str:
     return write_storage_settings(
         "cluster",
         external_url=external_url,
-        scrape_config="velo@prometheus.yaml",
-        rule_files=per_tenant("rules"),
-        alertmanager_config=per_tenant("alertmanager"),
-        rules=rules,
+        rule_files=list_tenant_files("rules"),
+        alertmanager_config=list_tenant_files("alertmanager"),
+        **more,
+    )
+
+
+def list_tenant_files(kind: str) -> list[str]:
+    return [f"{tenant}@{tenant}-{kind}.yaml" for tenant in TENANTS]
+
+
+def write_restore_settings(name: str) -> str:
+    """Writes the settings of a restored copy, which serves silences but sends no notifications."""
+    routes = {"route": {"receiver": "nobody"}, "receivers": [{"name": "nobody"}]}
+    routes_file = write("restored-alertmanager.yaml", routes)
+    return write_storage_settings(
+        name, alertmanager_config=[f"{TENANTS[0]}@{routes_file}"]
     )
