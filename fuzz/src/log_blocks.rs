@@ -9,7 +9,8 @@ use crate::target::{FuzzTarget, text_seeds, with_text};
 
 pub(crate) const TARGETS: &[FuzzTarget] = &[
     FuzzTarget::new("log-lines", || text_seeds(&[LINES]), |input| with_text(input, fuzz_lines)).with_cost(4),
-    FuzzTarget::new("log-block", || vec![uncompressed_lines()], fuzz_encoded_lines).with_cost(4),
+    FuzzTarget::new("log-block", || [1, 2, 3].map(uncompressed_lines).into(), fuzz_encoded_lines)
+        .with_cost(4),
 ];
 
 const LINES: &str = concat!(
@@ -50,13 +51,22 @@ fn fuzz_lines(text: &str) {
     assert_eq!(decode(&encode(&lines)).unwrap(), lines);
 }
 
-fn seed_block() -> EncodedLogBlock {
-    encode(&LINES.lines().collect::<Vec<_>>().repeat(FRAMED_COPIES))
+/// Returns a block whose lines have the given version, or else the newest.
+fn seed_block(version: u8) -> EncodedLogBlock {
+    let fixture: &[u8] = match version {
+        1 => include_bytes!("../../querier/storage/fixtures/log-block-v1-mixed.bin"),
+        2 => include_bytes!("../../querier/storage/fixtures/log-block-v2-mixed.bin"),
+        _ => return encode(&LINES.lines().collect::<Vec<_>>().repeat(FRAMED_COPIES)),
+    };
+
+    let input = &mut Reader::new(fixture);
+    let [header, filter, minute_counts, row_times, texts] = [(); 5].map(|()| input.bytes().unwrap().to_vec());
+    EncodedLogBlock { header, filter, minute_counts, row_times, texts }
 }
 
-/// Returns the version of the seed block's lines, and the content of each frame with a length prefix.
-fn uncompressed_lines() -> Vec<u8> {
-    let block = seed_block();
+/// Returns the version of a seed block's lines, and the content of each frame with a length prefix.
+fn uncompressed_lines(version: u8) -> Vec<u8> {
+    let block = seed_block(version);
     let frames = &mut Reader::new(Reader::new(&block.texts).bytes().unwrap());
 
     let mut out = vec![frames.u8().unwrap()];
@@ -66,7 +76,7 @@ fn uncompressed_lines() -> Vec<u8> {
     out
 }
 
-/// Replaces the lines of the seed block. The frames get valid checksums, so that their content reaches the decoder.
+/// Replaces the lines of a seed block. The frames get valid checksums, so that their content reaches the decoder.
 fn fuzz_encoded_lines(input: &[u8]) {
     let Some((version, contents)) = input.split_first() else { return };
     let contents = &mut Reader::new(contents);
@@ -75,7 +85,7 @@ fn fuzz_encoded_lines(input: &[u8]) {
         frame::write_uncompressed(content, &mut lines);
     }
 
-    let mut block = seed_block();
+    let mut block = seed_block(*version);
     let original = std::mem::take(&mut block.texts);
     let metadata = &mut Reader::new(&original);
     metadata.bytes().unwrap();

@@ -1,6 +1,18 @@
 //! Tests that log blocks round-trip, that corrupt blocks cause no panic, and that filters have no false
 //! negatives.
 
+/// Returns a block from `fixtures/`, in a version that is no longer written.
+macro_rules! read_fixture {
+    ($name:literal) => {
+        split_parts(include_bytes!(concat!(
+            env!("CARGO_MANIFEST_DIR"),
+            "/fixtures/log-block-",
+            $name,
+            ".bin"
+        )))
+    };
+}
+
 mod fields;
 mod versions;
 
@@ -23,12 +35,15 @@ fn streams() -> [Labels; 3] {
     [vec![web, ("pod", "a")], vec![web, (LEVEL_LABEL, "info")], vec![]].map(Labels::from_pairs)
 }
 
-fn write_block(records: &[TestRecord]) -> EncodedLogBlock {
-    write_version(records, LogBlockVersion::V3)
+/// Parses a fixture, which has the five parts of a block with length prefixes.
+fn split_parts(fixture: &[u8]) -> EncodedLogBlock {
+    let input = &mut Reader::new(fixture);
+    let [header, filter, minute_counts, row_times, texts] = [(); 5].map(|()| input.bytes().unwrap().to_vec());
+    EncodedLogBlock { header, filter, minute_counts, row_times, texts }
 }
 
-fn write_version(records: &[TestRecord], version: LogBlockVersion) -> EncodedLogBlock {
-    let (mut writer, streams) = (LogBlockWriter::with_version(version), streams());
+fn write_block(records: &[TestRecord]) -> EncodedLogBlock {
+    let (mut writer, streams) = (LogBlockWriter::new(), streams());
     for (stream, time_ns, line, metadata) in records {
         let metadata: Vec<_> = metadata.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
         writer.push(&streams[*stream], &LogRow { time_ns: *time_ns, line, metadata: &metadata });
@@ -107,9 +122,7 @@ fn records() -> impl Strategy<Value = Vec<TestRecord>> {
 proptest! {
     #[test]
     fn records_round_trip_sorted(records in records()) {
-        for version in [LogBlockVersion::V1, LogBlockVersion::V2, LogBlockVersion::V3] {
-            prop_assert_eq!(read_block(&write_version(&records, version)).unwrap(), sorted(&records));
-        }
+        prop_assert_eq!(read_block(&write_block(&records)).unwrap(), sorted(&records));
     }
 
     #[test]

@@ -7,6 +7,7 @@ use super::*;
 
 const CONSTANT_MEMBERS: &str = r#""a":1,"b":2,"c":[3],"d":4,"e":5,"f":6,"g":7,"h":8,"i":9,"j":10"#;
 
+/// The fixture `v2-json` holds these lines.
 fn wide_json(n: usize) -> String {
     let retry = if n.is_multiple_of(3) { r#","retry":{"count":2}"# } else { "" };
     let user = format!(r#""user":{{"id":"u{}","plan":"pro"}}"#, 1000 + n);
@@ -100,7 +101,10 @@ fn filter_rules_out_short_values_only_if_it_has_all_of_them() {
     let records = records_of(wide_json);
     assert!(count_excluded(&write_block(&records), LineFormat::Json) > 85);
     assert!(count_excluded(&write_block(&records_of(wide_logfmt)), LineFormat::Logfmt) > 85);
-    assert_eq!(count_excluded(&write_version(&records, LogBlockVersion::V2), LineFormat::Json), 0);
+
+    let old = read_fixture!("v2-json");
+    assert_eq!(read_block(&old).unwrap(), records);
+    assert_eq!(count_excluded(&old, LineFormat::Json), 0);
 
     let irregular_lines = [
         (r#"{"user":{"id":"u5000"},"cut":"o"#, LineFormat::Json),
