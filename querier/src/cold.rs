@@ -270,8 +270,15 @@ impl ColdTier {
 
     /// Returns the shards whose days this node may move.
     fn primary_shards(&self) -> Vec<Arc<ReplicaHandle>> {
+        if self.replicas.cluster.is_restoring() {
+            return Vec::new();
+        }
+
+        let now_ms = self.replicas.now_ms();
         let mut handles = self.replicas.handles();
-        handles.retain(|handle| self.replicas.may_append_tiering_entries(handle));
+        handles.retain(|handle| {
+            handle.inspect_machine(|machine| machine.check_writable(now_ms, machine.view().epoch).is_ok())
+        });
         handles
     }
 

@@ -226,7 +226,7 @@ impl FragmentExecutor {
             let result =
                 self.run_in_pool(context, fragment.clone(), uncompressed, Arc::clone(&attempt)).await;
             match attempt.next_attempt() {
-                // An older proxy would not report the gaps.
+                // The caller would not report the gaps.
                 Some(next) if next.omits_data() && !allows_cold_gaps => {
                     return Err(Error::new(ErrorKind::Unavailable, "cannot read data from cold storage"));
                 }

@@ -20,6 +20,8 @@ use crate::write::ShardWriter;
 const PASS_INTERVAL: Duration = Duration::from_secs(2);
 /// Interval between the entries of a shard while the settings and the clock are unchanged.
 const ENTRY_INTERVAL: Duration = Duration::from_secs(60);
+/// Timeout for the first shard map when an operator requests a cleanup.
+const FIRST_MAP_TIMEOUT: Duration = Duration::from_secs(10);
 /// Minimum interval between repeated warnings.
 const LOG_INTERVAL: Duration = Duration::from_secs(600);
 
@@ -134,8 +136,7 @@ impl ExpiryScheduler {
             loop {
                 sleep_aligned(PASS_INTERVAL).await;
 
-                let is_ready =
-                    self.replicas.store.is_replayed() && self.replicas.check_expiry_supported().is_ok();
+                let is_ready = self.replicas.store.is_replayed() && self.replicas.check_may_expire().is_ok();
                 if is_ready
                     && let Err(error) = self.run_pass(writer, None).await
                     && let Some(suppressed) = log_limiter.should_log()
@@ -153,7 +154,9 @@ impl ExpiryScheduler {
 
     /// Ends the grace period of new rules, because an operator has requested a cleanup.
     pub(crate) async fn confirm_rules(&self, writer: &ShardWriter) -> Result<(), Error> {
-        if self.has_rules && self.replicas.wait_for_expiry_support().await {
+        if self.has_rules
+            && self.replicas.cluster.wait_for(FIRST_MAP_TIMEOUT, |map| map.version > 0).await.is_ok()
+        {
             self.run_pass(writer, Some(Confirmation::Rules)).await?;
         }
         Ok(())
@@ -166,7 +169,7 @@ impl ExpiryScheduler {
         confirmation: Option<Confirmation>,
     ) -> Result<(), Error> {
         let replicas = &self.replicas;
-        replicas.check_expiry_supported()?;
+        replicas.check_may_expire()?;
 
         let mut planner = Arc::clone(&self.planner).lock_owned().await;
         planner.trace_rules = self.trace_rules.get().map(|rules| Arc::clone(&rules.borrow()));

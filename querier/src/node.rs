@@ -17,7 +17,7 @@ use tricord_metadata_client::{
 use tricord_model::HumanDuration;
 use tricord_object_storage::StorageLocation;
 use tricord_runtime::{
-    FairScheduler, MemoryBudget, Metrics as Registry, Shutdown, TokenBuckets, blocking, sleep_aligned,
+    FairScheduler, MemoryBudget, Metrics as Registry, Shutdown, TokenBuckets, blocking, now_ms, sleep_aligned,
 };
 use tricord_wire::DataNode;
 
@@ -153,6 +153,8 @@ pub async fn start_with_gate(
         ),
         None => None,
     };
+
+    store.set_flush_clock(now_ms());
 
     let series_guard = Arc::new(SeriesGuard::new(store.clone(), config.memory_limit()));
     tokio::spawn(series_guard.clone().run(background_shutdown.clone()));

@@ -9,7 +9,6 @@ mod backup;
 mod checksums;
 mod chunks;
 mod configure;
-mod formats;
 mod handle;
 mod heartbeat;
 mod incoming_snapshot;

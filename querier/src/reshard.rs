@@ -98,7 +98,6 @@ impl StoreResharder {
         if header.format > format {
             return Err(storage::Error::NewerFormat { found: header.format, supported: format }.into());
         }
-        store.allow_log_blocks_v2();
         store.attach_cold_storage(Arc::new(DirectoryBucket(dir.join("cold"))), COLD_CACHE_BYTES)?;
 
         let mut data = chunks.map(|chunk| match chunk {

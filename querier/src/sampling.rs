@@ -134,9 +134,7 @@ async fn sample_range(
         let owned_store = Arc::clone(store);
         let owned_tenant = tenant.clone();
         let tenant_rules = rules.for_tenant(tenant);
-        let sources = service.replicas.randomness_sources();
-        let evaluate =
-            move || evaluate_range(&owned_store, shard, &owned_tenant, tenant_rules, range, sources);
+        let evaluate = move || evaluate_range(&owned_store, shard, &owned_tenant, tenant_rules, range);
         let (change_seq, SamplingResult { decision, mut rule_stats }) = match blocking(evaluate).await {
             Ok(evaluated) => evaluated,
             Err(error) => {
@@ -179,7 +177,6 @@ fn evaluate_range(
     tenant: &Tenant,
     rules: SamplingRules,
     range: SamplingRange,
-    sources: &[RandomnessSource],
 ) -> Result<(Seq, SamplingResult), storage::Error> {
     let nanos = |ms: i64| u64::try_from(ms).unwrap_or(0).saturating_mul(1_000_000);
     let to_ns_range = |(first_ms, last_ms): SamplingRange| {
@@ -191,6 +188,7 @@ fn evaluate_range(
     let pins = store.pins(shard, tenant, range)?;
     let rules = rules.with_pins(pins.iter().map(|(pin_range, query)| (to_ns_range(*pin_range), &**query)));
 
-    let result = evaluate_rules(&reader, &rules, to_ns_range(range), sources, &AtomicBool::new(false))?;
+    let sources = [RandomnessSource::IdSuffix, RandomnessSource::IdHash];
+    let result = evaluate_rules(&reader, &rules, to_ns_range(range), &sources, &AtomicBool::new(false))?;
     Ok((change_seq, result))
 }

@@ -70,7 +70,7 @@ impl SizeLimiter {
         let passes = async {
             let mut is_starting = true;
             while is_starting || self.limit.as_u64() > 0 {
-                if self.replicas.check_expiry_supported().is_ok() {
+                if self.replicas.check_may_expire().is_ok() {
                     match self.run_pass(is_starting).await {
                         Ok(()) => is_starting = false,
                         Err(error) => self.log_failure(&error),

@@ -161,7 +161,7 @@ impl SpanMetricsGenerator {
             let has_unread_periods = store.last_span_period_end(source.handle.id) > source.read_seq;
             let may_have_producers = has_unread_periods || source.counter.producer_count() > 0;
             let options = PeriodOptions {
-                has_edge_scopes: service.replicas.supports_edge_scopes(&source.handle),
+                has_edge_scopes: true,
                 late_periods: if may_have_producers { late_periods } else { 0 },
                 callees: source.counter.encode_callees(&mut self.directory),
             };
@@ -371,7 +371,7 @@ impl SourceShard {
         }
 
         if !options.has_edge_scopes {
-            // An older version may deliver this period too, before or after a failover. Both must use the same
+            // The release that ended this period may have delivered it already. Both deliveries must use the same
             // series, because only the shards of those series recognize the duplicate.
             for (_, counts) in &mut counts {
                 counts.edges = remove_scopes(std::mem::take(&mut counts.edges));

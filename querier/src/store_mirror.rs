@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use prost::Message;
 use tricord_metadata_client::{ClusterHandle, RecordChange};
-use tricord_routing::{STORE_FORMAT_LEVEL, group_generation};
+use tricord_routing::group_generation;
 use tricord_runtime::{LogLimiter, Shutdown, blocking};
 use tricord_wire::proto::datanode as pb;
 use tricord_wire::proto::metadata::MirroredCollection;
@@ -97,11 +97,11 @@ impl StoreMirror {
     }
 
     async fn update(&mut self) -> Result<(), Error> {
-        if self.cluster.map().format_level < STORE_FORMAT_LEVEL {
+        let map_version = self.cluster.map().version;
+        if map_version == 0 {
             return Ok(());
         }
 
-        let map_version = self.cluster.map().version;
         let listing = self.cluster.list_collections(LIST_TIMEOUT).await?;
         if listing.group_generation < self.generation {
             return Err(Error::new(ErrorKind::Unavailable, "a superseded metadata group has responded"));

@@ -112,7 +112,7 @@ impl ObjectStorageBucket {
             return Ok(true);
         }
 
-        // Older versions write objects but no marker.
+        // A location of data format 7 has objects but no marker.
         let names = self.request("list", 0, self.location.list_names()).await?;
         if names.iter().any(|name| name.starts_with("shard-")) {
             self.write_marker().await?;

@@ -42,9 +42,8 @@ impl ColdTier {
         let node = self.replicas.cluster.data_node(peer)?;
         let request = NodeStatusRequest { cold_probe: Some(probe), ..NodeStatusRequest::default() };
 
-        // Release 0.2.0 ignores the probe.
         if let Ok(status) = tokio::time::timeout(self.settings.timeout.into(), node.status(request)).await
-            && status.map(|status| status.has_cold_probe.unwrap_or(status.has_cold_storage))?
+            && status?.has_cold_probe == Some(true)
         {
             return Ok(());
         }

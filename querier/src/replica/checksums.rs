@@ -26,8 +26,6 @@ use super::ReplicaManager;
 use crate::cancel::CancelOnDrop;
 use comparison::{RangeChecksums, ShardComparison};
 
-/// The cluster format level at which all data nodes compute checksums.
-const CHECKSUMS_LEVEL: u32 = 6;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(600);
 /// The comparison pauses once its requests have taken this long in total.
 const MAX_BUSY_TIME: Duration = Duration::from_secs(1);
@@ -135,7 +133,7 @@ impl ReplicaVerifier {
             else {
                 continue;
             };
-            if map.format_level < CHECKSUMS_LEVEL || config.in_sync.len() < 2 {
+            if config.in_sync.len() < 2 {
                 continue;
             }
 

@@ -93,7 +93,8 @@ impl ReplicaManager {
             return;
         }
 
-        self.apply_format_level(map.format_level);
+        // A restore may not have written all samples of an interval yet.
+        self.store.set_downsampling_enabled(!self.cluster.is_restoring());
         if group_generation(map.version) > 0 {
             // If the replaced metadata group returns, its maps must not create shards.
             let replicas = self.clone();

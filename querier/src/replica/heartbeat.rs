@@ -175,8 +175,6 @@ impl ReplicaManager {
                 });
             }
         }
-
-        self.refresh_peer_format(peer, node, response.session);
     }
 
     /// Handles a lease heartbeat from another node.

@@ -36,6 +36,14 @@ impl ReplicaManager {
         Ok(())
     }
 
+    /// Rejects expiry during a restore, and before the first shard map shows whether one is running.
+    pub(crate) fn check_may_expire(&self) -> Result<(), Error> {
+        if self.cluster.map().version == 0 {
+            return Err(Error::new(ErrorKind::Unavailable, "this data node has no shard map yet"));
+        }
+        self.check_not_restoring()
+    }
+
     /// Adds the fields that `tricord cluster restore` checks. Blocks during the WAL replay.
     pub(crate) fn add_restore_status(&self, status: &mut pb::NodeStatusResponse) {
         // Take `append_lock` to wait for writers that passed `check_not_restoring` before the restoring state
@@ -155,7 +163,6 @@ impl ReplicaManager {
             );
             return Err(invalid(&message));
         }
-        self.check_cluster_supports_format(header.format)?;
 
         if header.window_ms != window_ms {
             let message = format!(

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize};
+use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use parking_lot::Mutex;
@@ -40,10 +40,6 @@ pub(super) struct PeerState {
     pub(super) node: NodeId,
     pub(super) heartbeat_sender: Mutex<HeartbeatSender>,
     pub(super) heartbeats_in_flight: AtomicUsize,
-    /// The peer's storage format version, after the peer has reported it.
-    pub(super) format: Mutex<Option<u32>>,
-    /// The peer session whose format was last requested.
-    pub(super) format_session: AtomicU64,
     /// Lease releases to send with the next heartbeat.
     pub(super) releases: Mutex<Vec<pb::ReleasedShard>>,
     in_sync_notify: Notify,
@@ -97,8 +93,6 @@ impl ReplicaManager {
                 node,
                 heartbeat_sender: Mutex::new(HeartbeatSender::new(self.session)),
                 heartbeats_in_flight: AtomicUsize::new(0),
-                format: Mutex::default(),
-                format_session: AtomicU64::new(0),
                 releases: Mutex::default(),
                 in_sync_notify: Notify::new(),
                 catch_up_notify: Notify::new(),

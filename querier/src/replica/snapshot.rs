@@ -15,9 +15,10 @@ use tricord_wire::proto::datanode as pb;
 use tricord_wire::{DataNode, Error, ErrorKind};
 
 use super::chunks::READ_AHEAD_CHUNKS;
-use super::formats::fetch_status;
 use super::{COPY_IDLE_TIMEOUT, ReplicaHandle, ReplicaManager};
 
+/// Timeout for the receiver's status, which states whether it can resume a transfer.
+const STATUS_TIMEOUT: Duration = Duration::from_secs(3);
 /// Timeout for a single-call transfer without progress. It is long, because the receiver may be installing other
 /// snapshots first.
 const STALL_TIMEOUT: Duration = Duration::from_secs(3_600);
@@ -72,16 +73,15 @@ impl ReplicaManager {
         let tenure = handle.acknowledged.borrow().tenure;
         let epoch = self.joining_epoch(handle, to, tenure)?;
         let node = self.cluster.data_node(to)?;
-        let status = fetch_status(&*node).await?;
-        let peer_and_format = (to, status.format);
+        let status_request = timeout(STATUS_TIMEOUT, node.status(pb::NodeStatusRequest::default()));
+        let status = status_request.await.map_err(|_| transfer_timeout())??;
 
         let (sender, chunks) = mpsc::channel(READ_AHEAD_CHUNKS);
         let replicas = self.clone();
         let source = handle.clone();
         // The reading thread blocks while the channel is full, and exits if the channel is closed.
-        let reading = tokio::task::spawn_blocking(move || {
-            replicas.read_snapshot(&source, epoch, peer_and_format, &sender)
-        });
+        let reading =
+            tokio::task::spawn_blocking(move || replicas.read_snapshot(&source, epoch, to, &sender));
 
         let sent = match status.resumes_snapshots {
             true => self.send_resumable(handle, to, tenure, chunks).await,
@@ -114,15 +114,12 @@ impl ReplicaManager {
         &self,
         handle: &ReplicaHandle,
         epoch: Epoch,
-        (to, format): (NodeId, u32),
+        to: NodeId,
         sender: &mpsc::Sender<Result<pb::SnapshotChunk, Error>>,
     ) -> Result<(), Error> {
         let shard = handle.id;
-        self.check_peer_supports_shard(shard, (to, format))?;
         let wal_pin = self.store.pin_wal(shard);
         let (end, chunks) = self.store.snapshot(shard)?;
-        // Check again, because a concurrent flush may have raised the shard's format.
-        self.check_peer_supports_shard(shard, (to, format))?;
 
         wal_pin.release_wal_through(end.seq);
         handle.joiner_copies.record_snapshot(to, wal_pin, self.store.estimate_snapshot_bytes(shard)?);

@@ -5,7 +5,6 @@ mod backup;
 mod checksums;
 mod corruption;
 mod ha_elections;
-mod mixed_versions;
 mod snapshots;
 mod stale_markers;
 

@@ -31,7 +31,6 @@ impl ShardWriter {
         evaluated_range: (SamplingRange, Seq),
         decision: SamplingDecision,
     ) -> Result<(), Error> {
-        self.replicas.check_sampling_supported(&handle)?;
         let job = self.admit(tenant.clone(), 0)?;
         let shard = handle.id;
         let validate =
@@ -48,7 +47,6 @@ impl ShardWriter {
         handle: &Arc<ReplicaHandle>,
         validate: impl FnOnce(&Store) -> Result<ValidatedBatch, storage::Error> + Send + 'static,
     ) -> Result<(), Error> {
-        self.replicas.check_cold_tier_supported(handle)?;
         self.append_background_entry(self.admit(Tenant::self_monitoring(), 0)?, Arc::clone(handle), validate)
             .await
     }

@@ -43,24 +43,14 @@ impl WriteJob {
         let epoch = Epoch(target.epoch);
         let start = || {
             let handle = self.writable_replica(shard, epoch)?;
-            if deletion.deletes_profiles {
-                self.replicas.check_profile_deletes_supported(&handle)?;
-            }
-            if deletion.log_query.is_some() {
-                self.replicas.check_logs_supported(&handle)?;
-            }
-
             let store = &self.replicas.store;
             if tricord_wire::agent_dictionary::is_archive(self.tenant.as_str()) {
                 background::check_clock(store, shard, deletion.end_ms)?;
             }
-            if deletion.pin_query.is_some() {
-                self.replicas.check_sampling_supported(&handle)?;
-                return self.append(&handle, epoch, || store.validate_delete(shard, &self.tenant, deletion));
-            }
 
-            // Obsolete files may still have the spans of an expired or sampled trace. Archives have neither.
-            if deletion.is_erasure() && !self.tenant.is_archive() {
+            // A pin needs no matching data. Obsolete files may still have the spans of an expired or
+            // sampled trace, which archives never have.
+            if deletion.pin_query.is_some() || (deletion.is_erasure() && !self.tenant.is_archive()) {
                 return self.append(&handle, epoch, || store.validate_delete(shard, &self.tenant, deletion));
             }
 

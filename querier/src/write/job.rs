@@ -70,13 +70,6 @@ impl WriteJob {
             self.drop_continued(shard, &mut batch.series, range);
         }
 
-        if !batch.logs.is_empty() {
-            self.replicas.check_logs_supported(&handle)?;
-        }
-        if !batch.profiles.is_empty() {
-            self.replicas.check_profiles_supported(&handle)?;
-        }
-
         let store = &self.replicas.store;
         let limits = SeriesLimits {
             quota: part.series.map(|quota| SeriesQuota { allowed: quota.allowed, remaining: quota.left }),
@@ -92,9 +85,6 @@ impl WriteJob {
     pub(super) fn writable_replica(&self, shard: ShardId, epoch: Epoch) -> Result<Arc<ReplicaHandle>, Error> {
         let handle = self.replicas.shard(shard).ok_or_else(|| shard_not_hosted(shard))?;
         self.check_writable(&handle, epoch)?;
-        if self.tenant.is_archive() {
-            self.replicas.check_archives_supported(&handle)?;
-        }
         Ok(handle)
     }
 

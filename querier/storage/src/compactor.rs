@@ -18,7 +18,7 @@ pub(crate) mod tombstones;
 
 use std::collections::{BTreeMap, HashSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::{Mutex, MutexGuard};
 use tricord_model::{Seq, ShardId, format_timestamp};
@@ -54,7 +54,6 @@ pub(crate) struct Compactor {
     lock: Mutex<()>,
     obsolete: ObsoleteGenerations,
     corrupt_ranges: CorruptRanges,
-    writes_dense: AtomicBool,
     /// Compactions since startup.
     compactions: AtomicU64,
     /// Bytes written by compactions since startup.
@@ -73,7 +72,6 @@ impl Compactor {
             lock: Mutex::new(()),
             obsolete: ObsoleteGenerations::default(),
             corrupt_ranges: CorruptRanges::default(),
-            writes_dense: AtomicBool::new(false),
             compactions: AtomicU64::new(0),
             bytes_written: AtomicU64::new(0),
             pending_compactions: AtomicU64::new(0),
@@ -89,15 +87,6 @@ impl Compactor {
         stats.pending_compactions += self.pending_compactions.load(Ordering::Relaxed);
         stats.duplicate_samples += self.duplicate_samples.load(Ordering::Relaxed);
         stats.deleted_samples += self.deleted_samples.load(Ordering::Relaxed);
-    }
-
-    /// Allows compactions to use the dense column encoding from now on. See docs/internals/format.md.
-    pub(crate) fn allow_dense_columns(&self) {
-        self.writes_dense.store(true, Ordering::Relaxed);
-    }
-
-    pub(crate) fn writes_dense_columns(&self) -> bool {
-        self.writes_dense.load(Ordering::Relaxed)
     }
 
     /// Returns a guard that delays the removal of generations that are replaced from now on. Acquire it
@@ -228,7 +217,7 @@ impl Compactor {
         let _read_guard = self.obsolete.guard();
         let writer =
             CompactionWriter::new(&self.core.rocks, &self.core.config, generation, plan.windows, throttle)?;
-        let output = writer.build(self, plan)?;
+        let output = writer.build(&self.core, plan)?;
 
         let _flush_guard = self.core.locks.flush();
         if !self.is_current(plan) {
@@ -252,7 +241,7 @@ impl Compactor {
         let mut writer =
             CompactionWriter::new(&self.core.rocks, &self.core.config, generation, plan.windows, throttle)?;
         (writer.index.sink, writer.data.sink) = (Some(sink), Some(sink));
-        let manifest = writer.write_data(self, plan)?;
+        let manifest = writer.write_data(&self.core, plan)?;
         if !self.is_current(plan) {
             return Err(Error::Cancelled);
         }

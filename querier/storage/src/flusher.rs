@@ -248,7 +248,7 @@ impl Flusher {
             let generation = GenerationId { class, window_ms, number };
             let mut writer = FlushWriter::create(&self.core.rocks, &self.core.config, generation, windows)?;
             for flush in in_class {
-                manifest.push((flush.job.shard, flush.write(&mut writer, self.core.log_block_version())?));
+                manifest.push((flush.job.shard, flush.write(&mut writer)?));
             }
             files.push(writer.finish()?);
         }

@@ -68,10 +68,6 @@ pub use crate::config::{
 };
 pub use crate::error::{BucketError, Error};
 pub use crate::expiry::{ExpiryAges, ExpiryDecision, ExpiryTarget};
-pub use crate::format::{
-    ARCHIVES_SINCE, COLD_TIER_SINCE, DENSE_COLUMNS_SINCE, EXPIRY_SINCE, LOGS_SINCE, PROFILE_DELETES_SINCE,
-    PROFILES_SINCE, TRACE_SAMPLING_SINCE,
-};
 pub use crate::generation::CheckStats;
 pub use crate::ingest::{RETRY_PERIOD_MS, RetryHashes};
 pub use crate::reader::StoreReader;

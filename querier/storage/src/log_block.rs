@@ -61,19 +61,6 @@ pub(crate) fn service_name(labels: &Labels) -> &str {
     labels.get("service_name").unwrap_or_default()
 }
 
-/// Selects the encodings that a writer may use. Readers support all versions.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum LogBlockVersion {
-    /// Readable by every release that supports logs.
-    V1,
-    /// Requires storage format [`LOG_BLOCKS_V2_SINCE`](crate::format::LOG_BLOCKS_V2_SINCE).
-    V2,
-    /// Adds field templates, the index of whole values, and blocks that span several windows. Requires storage format
-    /// [`LOG_BLOCKS_V3_SINCE`](crate::format::LOG_BLOCKS_V3_SINCE).
-    #[default]
-    V3,
-}
-
 /// The encoded parts of a log block.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EncodedLogBlock {

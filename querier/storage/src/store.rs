@@ -73,35 +73,16 @@ impl Store {
         &self.core.rocks
     }
 
-    /// Lets compactions write dense columns. Call this after every node that may receive a shard can read
-    /// them.
-    pub fn allow_dense_columns(&self) {
-        self.compactor.allow_dense_columns();
+    /// Sets whether compactions apply the downsampling rules. They do not after [`Store::open`], because only the
+    /// caller knows whether a restore is running, which may not have written all samples of an interval yet.
+    pub fn set_downsampling_enabled(&self, is_enabled: bool) {
+        self.core.is_downsampling_enabled.store(is_enabled, Ordering::Relaxed);
     }
 
-    /// Lets flushes and compactions write version 2 of log blocks. Call this after every node that may
-    /// receive a shard can read it.
-    pub fn allow_log_blocks_v2(&self) {
-        self.core.allows_log_blocks_v2.store(true, Ordering::Relaxed);
-    }
-
-    /// Like [`Store::allow_log_blocks_v2`], for version 3.
-    pub fn allow_log_blocks_v3(&self) {
-        self.core.allows_log_blocks_v3.store(true, Ordering::Relaxed);
-    }
-
-    /// Lets compactions store downsampled series. Call this after every node that may receive a shard can read
-    /// them.
-    pub fn allow_downsampling(&self) {
-        self.core.allows_downsampling.store(true, Ordering::Relaxed);
-    }
-
-    /// Lets flushes write past days and months as one generation, and lets compactions write months.
-    /// Call this after every node that may receive a shard can read them. Flushes use `now_ms` as the current
-    /// time until the next [`Store::maintain`].
-    pub fn allow_long_generations(&self, now_ms: i64) {
+    /// Sets the time that flushes use until the next [`Store::maintain`]. It determines the past days and months that
+    /// they write as one generation, so call this after [`Store::attach_cold_storage`], which rules out months.
+    pub fn set_flush_clock(&self, now_ms: i64) {
         self.flusher.set_clock(now_ms);
-        self.core.allows_long_generations.store(true, Ordering::Relaxed);
     }
 
     /// Returns the shards that have local state, in ascending order.

@@ -37,7 +37,6 @@ use crate::generation::corruption::CorruptionRegistry;
 use crate::generation::{DiskReadContext, ReadCache};
 use crate::ingest::RETRY_PERIOD_MS;
 use crate::keys::GenerationId;
-use crate::log_block::LogBlockVersion;
 use crate::manifest::{GenerationAllocator, IsSuspectFn, RetentionClasses, StoredManifest};
 use crate::shard::Shard;
 use crate::shard::handle::{ShardHandle, ShardRegistry};
@@ -67,14 +66,8 @@ pub(crate) struct StoreCore {
     pub(crate) corruptions: CorruptionRegistry,
     pub(crate) cold: ColdConnection,
     pub(crate) scrub_marker: ScrubMarker,
-    /// Whether every node that may receive a shard can read version 2 of log blocks.
-    pub(crate) allows_log_blocks_v2: AtomicBool,
-    /// The same for version 3.
-    pub(crate) allows_log_blocks_v3: AtomicBool,
-    /// Whether every node that may receive a shard can read downsampled series.
-    pub(crate) allows_downsampling: AtomicBool,
-    /// Whether every node that may receive a shard can read months, and flushes of several windows.
-    pub(crate) allows_long_generations: AtomicBool,
+    /// See [`Store::set_downsampling_enabled`](crate::Store::set_downsampling_enabled).
+    pub(crate) is_downsampling_enabled: AtomicBool,
     /// Records applied since startup, by signal.
     pub(crate) applied_records: [AtomicU64; SIGNALS.len()],
     /// Samples that deletes have removed from memtables since startup.
@@ -104,10 +97,7 @@ impl StoreCore {
             generations: GenerationAllocator::default(),
             corruptions: CorruptionRegistry::default(),
             cold: ColdConnection::new(),
-            allows_log_blocks_v2: AtomicBool::new(false),
-            allows_log_blocks_v3: AtomicBool::new(false),
-            allows_downsampling: AtomicBool::new(false),
-            allows_long_generations: AtomicBool::new(false),
+            is_downsampling_enabled: AtomicBool::new(false),
             applied_records: Default::default(),
             deleted_samples: AtomicU64::new(0),
             retry_covered_ms: AtomicU64::new(RETRY_PERIOD_MS.unsigned_abs()),
@@ -132,17 +122,6 @@ impl StoreCore {
         let all = self.shards.all();
         all.iter().for_each(|handle| _ = ensure_replayed(self, handle));
         all
-    }
-
-    /// Returns the version in which new log blocks are written.
-    pub(crate) fn log_block_version(&self) -> LogBlockVersion {
-        if self.allows_log_blocks_v3.load(Ordering::Relaxed) {
-            LogBlockVersion::V3
-        } else if self.allows_log_blocks_v2.load(Ordering::Relaxed) {
-            LogBlockVersion::V2
-        } else {
-            LogBlockVersion::V1
-        }
     }
 
     pub(crate) fn memory(&self) -> u64 {
@@ -298,7 +277,7 @@ impl StoreCore {
     /// Returns whether compactions may store downsampled series. No interval may span two windows.
     pub(crate) fn writes_downsampled(&self) -> bool {
         !self.config.retention.downsampling().is_empty()
-            && self.allows_downsampling.load(Ordering::Relaxed)
+            && self.is_downsampling_enabled.load(Ordering::Relaxed)
             && self.config.window_ms % MAX_INTERVAL_MS == 0
     }
 }

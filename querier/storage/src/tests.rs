@@ -86,9 +86,7 @@ impl TestNode {
 
     fn open(&mut self) -> Result<(), Error> {
         self.store = Some(Store::open_with(self.config.clone(), Arc::clone(&self.files), &|_| {})?);
-        self.store().allow_dense_columns();
-        self.store().allow_log_blocks_v3();
-        self.store().allow_downsampling();
+        self.store().set_downsampling_enabled(true);
         Ok(())
     }
 

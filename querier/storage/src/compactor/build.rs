@@ -2,7 +2,6 @@
 
 use tricord_model::{Signal as CatalogSignal, Tenant};
 
-use super::Compactor;
 use super::plan::{CompactionPlan, ShardSources, max_flushed_seq};
 use super::retention::has_tenant_expired;
 use super::rules::{due_rules, expired_rule_tombstones};
@@ -12,6 +11,7 @@ use crate::generation::{CompactionInput, CompactionWriter};
 use crate::keys::{self, KeySection};
 use crate::manifest::{ManifestEntry, encode_manifest_entry};
 use crate::signal::{RecordCounts, Signal};
+use crate::store_core::StoreCore;
 use crate::{Error, profiles};
 
 /// The files of a compaction, complete but not yet ingested.
@@ -28,10 +28,9 @@ impl<'a> CompactionWriter<'a, '_> {
     /// Writes all data, and returns the manifest entry of each shard.
     pub(super) fn write_data(
         &mut self,
-        compactor: &Compactor,
+        core: &StoreCore,
         plan: &CompactionPlan,
     ) -> Result<Vec<ManifestEntry>, Error> {
-        let core = &*compactor.core;
         let mut manifest = Vec::new();
         for shard_sources in &plan.shards {
             let mut entry = ManifestEntry {
@@ -73,8 +72,7 @@ impl<'a> CompactionWriter<'a, '_> {
                 self.data.roll_if_full()?;
 
                 let rules = due_rules(core, shard_sources, &tenant, plan.now_ms);
-                entry.records[Signal::Metrics] +=
-                    self.compact_series(input, &tenant, &rules, compactor.writes_dense_columns())?;
+                entry.records[Signal::Metrics] += self.compact_series(input, &tenant, &rules)?;
 
                 // Spans are copied without deduplication, so their count changes only by `dropped_spans`.
                 let sampled_until_ms = shard_sources.handle.state.read().tombstones.sampled_until(&tenant);
@@ -85,8 +83,7 @@ impl<'a> CompactionWriter<'a, '_> {
 
                 let expired =
                     expired_rule_tombstones(core, shard_sources, &tenant, self.range.end_ms(), plan.now_ms)?;
-                entry.records[Signal::Logs] +=
-                    self.compact_logs(input, &tenant, &expired, core.log_block_version())?;
+                entry.records[Signal::Logs] += self.compact_logs(input, &tenant, &expired)?;
 
                 entry.records[Signal::Profiles] += profiles::compact::compact(input, &tenant, self)?;
                 self.compact_catalog(input, &tenant)?;
@@ -105,10 +102,10 @@ impl<'a> CompactionWriter<'a, '_> {
     /// Writes all data, and then the manifest entries that commit it, which go into a separate file.
     pub(super) fn build(
         mut self,
-        compactor: &Compactor,
+        core: &StoreCore,
         plan: &CompactionPlan,
     ) -> Result<CompactionOutput<'a>, Error> {
-        let manifest = self.write_data(compactor, plan)?;
+        let manifest = self.write_data(core, plan)?;
         for (shard_sources, entry) in plan.shards.iter().zip(&manifest) {
             let value = encode_manifest_entry(entry, &self.replaced_generations(shard_sources));
             self.data.put(keys::manifest_entry(self.generation, shard_sources.handle.id), value);

@@ -74,7 +74,7 @@ impl Compactor {
             let generation = GenerationId { class, window_ms: plan.start_ms, number };
             let writer =
                 CompactionWriter::new(&core.rocks, &core.config, generation, plan.windows, throttle)?;
-            let output = writer.build(self, plan)?;
+            let output = writer.build(&self.core, plan)?;
             indexes.push(output.index);
             data.push(output.data);
 

@@ -6,7 +6,6 @@ use std::sync::Arc;
 use tricord_model::Seq;
 
 use super::job::ShardFlush;
-use crate::log_block::LogBlockVersion;
 use crate::logs::disk::is_sparse;
 use crate::manifest::{WINDOWS_PER_DAY, WINDOWS_PER_MONTH, day_start, month_start};
 use crate::shard::Shard;
@@ -101,8 +100,8 @@ pub(super) fn prepare_flush(
     let samples: u64 = tables().map(|tables| tables.metrics.samples).sum();
 
     let log_records: u64 = tables().map(|tables| tables.logs.added_records).sum();
-    let can_span_windows = core.log_block_version() >= LogBlockVersion::V3 && is_sparse(log_records, windows);
-    let allows_logs = can_span_windows || tables().all(|tables| tables.logs.tenants.is_empty());
+    let allows_logs =
+        is_sparse(log_records, windows) || tables().all(|tables| tables.logs.tenants.is_empty());
 
     let is_eligible = is_complete && !has_other_signals && allows_logs && samples <= MAX_SPARSE_SAMPLES;
     is_eligible.then(|| ShardFlush::new(shard, start_ms, memtables, through))

@@ -9,7 +9,6 @@ use tricord_model::{Seq, Tenant};
 
 use crate::error::Error;
 use crate::generation::{DiskReadContext, FlushJob, FlushWriter, catalog};
-use crate::log_block::LogBlockVersion;
 use crate::manifest::{MAX_GENERATION_WINDOWS, ManifestEntry, manifest_entry_pair};
 use crate::metrics::label_sets::LabelSnapshot;
 use crate::shard::Shard;
@@ -141,11 +140,7 @@ impl ShardFlush {
     }
 
     /// Writes the shard's data for the writer's retention class, and returns its manifest entry.
-    pub(super) fn write(
-        &self,
-        writer: &mut FlushWriter<'_>,
-        log_version: LogBlockVersion,
-    ) -> Result<ManifestEntry, Error> {
+    pub(super) fn write(&self, writer: &mut FlushWriter<'_>) -> Result<ManifestEntry, Error> {
         let Self { job, series, existing_spans, .. } = self;
         let mut entry = ManifestEntry::from_flush(writer.generation, self.through);
         entry.window_count = writer.windows;
@@ -159,7 +154,7 @@ impl ShardFlush {
         entry.records = RecordCounts::new([
             metrics::flush::flush(job, &metrics_tables, series, writer)?,
             traces::flush::flush(job, &self.tables(|tables| &tables.traces), existing_spans, writer)?,
-            logs::flush::flush(job, &self.tables(|tables| &tables.logs), log_version, writer)?,
+            logs::flush::flush(job, &self.tables(|tables| &tables.logs), writer)?,
             profiles::flush::flush(job, &self.tables(|tables| &tables.profiles), writer)?,
         ]);
 

@@ -21,7 +21,6 @@ const MIN_VALUES_PER_COLUMN: usize = 4;
 const MAX_FIELD_COLUMNS: usize = 512;
 
 /// The leaf values of the structured lines of a block.
-#[derive(Default)]
 pub(super) struct BlockFields {
     /// The format of each row, and its range in `fields`.
     rows: Vec<(Option<LineFormat>, Range<usize>)>,

@@ -25,8 +25,8 @@ use super::field_templates::BlockFields;
 use super::ngrams::{CaseMode, NgramHasher, is_run_separator};
 use super::templates::BlockTemplates;
 use super::tokenizer::PLACEHOLDER;
+use super::whole_values;
 use super::writer::BlockRow;
-use super::{LogBlockVersion, whole_values};
 use crate::Error;
 use crate::columns::read_version;
 
@@ -324,14 +324,15 @@ impl<'a> FilterBuilder<'a> {
         });
     }
 
-    pub(super) fn finish(self, block_version: LogBlockVersion, out: &mut Vec<u8>) {
+    pub(super) fn finish(self, out: &mut Vec<u8>) {
         let Self { bits, id_bits: mut all_bits, value_flags, .. } = self;
         all_bits.iter_mut().zip(&bits).for_each(|(all, word)| *all |= *word);
         let all_bits = shrink(all_bits, |words| if words < SMALL_FILTER_WORDS { 2 } else { 4 });
-        let sparse_bits = (block_version >= LogBlockVersion::V2).then(|| shrink(bits, |_| 2));
-        let (version, words) = match sparse_bits {
-            Some(sparse_bits) if sparse_bits.len() < all_bits.len() => (SPARSE_IDS_VERSION, sparse_bits),
-            _ => (VERSION, all_bits),
+        let sparse_bits = shrink(bits, |_| 2);
+        let (version, words) = if sparse_bits.len() < all_bits.len() {
+            (SPARSE_IDS_VERSION, sparse_bits)
+        } else {
+            (VERSION, all_bits)
         };
         let power = (words.len() * 64).ilog2() as u8;
         let bits: Vec<u8> = words.iter().flat_map(|word| word.to_le_bytes()).collect();

@@ -11,9 +11,7 @@ use tricord_model::{Labels, LogRow};
 
 use super::field_templates::{BlockFields, extract_field_templates};
 use super::filter::FilterBuilder;
-use super::{
-    EncodedLogBlock, LEVEL_LABEL, LogBlockVersion, header, lines, minute_counts, row_times, templates,
-};
+use super::{EncodedLogBlock, LEVEL_LABEL, header, lines, minute_counts, row_times, templates};
 use crate::Error;
 use crate::columns::frame_builder::Compression;
 use crate::columns::metadata;
@@ -31,7 +29,6 @@ const PAIR_OVERHEAD_BYTES: usize = 8;
 /// arrival. To get a sort order across blocks, the caller must push rows in that order.
 #[derive(Default)]
 pub struct LogBlockWriter {
-    version: LogBlockVersion,
     streams: Vec<Labels>,
     stream_ids: HashMap<Labels, u32, foldhash::fast::RandomState>,
     rows: Vec<RowOffsets>,
@@ -72,11 +69,6 @@ impl LogBlockWriter {
     #[must_use]
     pub fn new() -> Self {
         Self::default()
-    }
-
-    /// Creates an empty writer that uses only the encodings of `version`.
-    pub(crate) fn with_version(version: LogBlockVersion) -> Self {
-        Self { version, ..Self::default() }
     }
 
     /// Adds a row to the block.
@@ -167,7 +159,7 @@ impl LogBlockWriter {
     /// # Errors
     /// [`Error::Invalid`] if the block would exceed the limits of the decoder.
     pub fn finish(&mut self) -> Result<EncodedLogBlock, Error> {
-        let writer = std::mem::replace(self, Self::with_version(self.version));
+        let writer = std::mem::take(self);
         let mut rows: Vec<&RowOffsets> = writer.rows.iter().collect();
         rows.sort_by_key(|row| (row.stream, row.time_ns));
 
@@ -192,7 +184,6 @@ impl LogBlockWriter {
 
     /// Encodes one block. Its rows must be grouped by stream and sorted by timestamp.
     fn encode(&self, offsets: &[&RowOffsets], compression: Compression) -> Result<EncodedLogBlock, Error> {
-        let version = self.version;
         let (names, pairs) = self.collect_pairs(offsets);
         let bytes: usize = offsets.iter().map(|row| row.block_bytes).sum();
         let fits_read_limits = bytes < frame::MAX_BYTES / 2 && pairs.len() <= metadata::MAX_PAIRS;
@@ -221,22 +212,21 @@ impl LogBlockWriter {
         row_times::write(&rows, compression, &mut block.row_times);
         minute_counts::write(&names, &rows, compression, &mut block.minute_counts);
 
-        let fields =
-            if version >= LogBlockVersion::V3 { BlockFields::split(&rows) } else { BlockFields::default() };
+        let fields = BlockFields::split(&rows);
         let mut extracted = extract_field_templates(&rows, &fields);
         templates::add_word_templates(&rows, &mut extracted);
 
         let mut encoded_lines = Vec::new();
         let mut filter = FilterBuilder::new(bytes);
         filter.add_fields(&rows, &fields);
-        lines::write(version, &rows, &extracted, &mut filter, compression, &mut encoded_lines);
+        lines::write(&rows, &extracted, &mut filter, compression, &mut encoded_lines);
         Writer::new(&mut block.texts).bytes(&encoded_lines);
 
         let pairs = rows.iter().map(|row| row.pairs.iter().copied());
         metadata::write(compression, &names, pairs, &mut block.texts, &mut |_, values| {
             filter.add_metadata(values)
         });
-        filter.finish(version, &mut block.filter);
+        filter.finish(&mut block.filter);
         Ok(block)
     }
 }

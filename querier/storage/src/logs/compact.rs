@@ -15,7 +15,7 @@ use crate::Error;
 use crate::columns::frame_builder::Compression;
 use crate::generation::{CompactionInput, CompactionWriter, GenerationReader};
 use crate::keys::{self, BLOCKS_PER_WINDOW, KeySection};
-use crate::log_block::{LogBlock, LogBlockVersion};
+use crate::log_block::LogBlock;
 use crate::manifest::ManifestEntry;
 use crate::signal::Signal;
 use crate::tombstone::Tombstone;
@@ -67,7 +67,6 @@ impl CompactionWriter<'_, '_> {
         input: &CompactionInput<'_>,
         tenant: &Tenant,
         expired: &[Arc<Tombstone>],
-        version: LogBlockVersion,
     ) -> Result<u64, Error> {
         let prefix = keys::tenant(self.generation, input.shard, tenant);
         let window_ms = self.config.window_ms;
@@ -88,7 +87,7 @@ impl CompactionWriter<'_, '_> {
 
         // The output has at most as many records as its sources, so readers also consider it sparse.
         let source_records = sources.iter().map(|source| source.entry.records[Signal::Logs]).sum();
-        let spans_windows = version >= LogBlockVersion::V3 && is_sparse(source_records, self.range.windows);
+        let spans_windows = is_sparse(source_records, self.range.windows);
         let windows_per_block = if spans_windows { self.range.windows } else { 1 };
 
         let mut records = 0;
@@ -105,7 +104,7 @@ impl CompactionWriter<'_, '_> {
 
             let first_number = u32::from(window_index) * BLOCKS_PER_WINDOW;
             let mut numbers = first_number..first_number + BLOCKS_PER_WINDOW;
-            let merger = BlockMerger::new(version, Compression::Zstd, self.config.work_buffer_bytes());
+            let merger = BlockMerger::new(Compression::Zstd, self.config.work_buffer_bytes());
             merge_blocks(inputs, merger.with_range(range_ms), |block| {
                 let number = numbers.next().ok_or_else(too_many_blocks)?;
                 self.catalog.add_log_block(&block.header, &block.row_times()?);

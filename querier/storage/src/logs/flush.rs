@@ -13,7 +13,7 @@ use crate::Error;
 use crate::columns::frame_builder::Compression;
 use crate::generation::{FlushJob, FlushWriter};
 use crate::keys::{self, KeySection};
-use crate::log_block::{EncodedLogBlock, LogBlockVersion};
+use crate::log_block::EncodedLogBlock;
 use crate::segments::SegmentContents;
 
 /// Writes the job's log records that belong to the writer's retention class, and returns their number. `tables`
@@ -21,7 +21,6 @@ use crate::segments::SegmentContents;
 pub(crate) fn flush(
     job: &FlushJob,
     tables: &[&LogTable],
-    version: LogBlockVersion,
     writer: &mut FlushWriter<'_>,
 ) -> Result<u64, Error> {
     let mut count = 0;
@@ -30,11 +29,11 @@ pub(crate) fn flush(
             continue;
         }
 
-        let mut merger = BlockMerger::new(version, Compression::Zstd, writer.max_decoded_bytes);
+        let mut merger = BlockMerger::new(Compression::Zstd, writer.max_decoded_bytes);
         let mut chunks = ChunkCache::new(if writer.windows > 1 { writer.max_decoded_bytes } else { 0 });
         for list in tables.iter().filter_map(|table| table.tenants.get(tenant_id)) {
             let SegmentContents { segments, buffer } = list.contents();
-            segments.iter().try_for_each(|segment| segment.add_to(&mut merger, version))?;
+            segments.iter().try_for_each(|segment| segment.add_to(&mut merger))?;
             buffer.iter().try_for_each(|chunk| chunks.add_to(&mut merger, chunk))?;
         }
 

@@ -20,8 +20,7 @@ use super::segment::BufferedChunk;
 use crate::Error;
 use crate::columns::frame_builder::Compression;
 use crate::log_block::{
-    BlockHeader, LogBlock, LogBlockVersion, LogBlockWriter, MAX_BLOCK_BYTES, MAX_BLOCK_ROWS, StreamSummary,
-    for_each_row,
+    BlockHeader, LogBlock, LogBlockWriter, MAX_BLOCK_BYTES, MAX_BLOCK_ROWS, StreamSummary, for_each_row,
 };
 
 /// Returns whether a block is worth merging with others. The writer ends blocks at a quarter of their maximum
@@ -44,9 +43,9 @@ pub(super) struct BlockMerger {
 }
 
 impl BlockMerger {
-    pub(super) fn new(version: LogBlockVersion, compression: Compression, max_decoded_bytes: u64) -> Self {
+    pub(super) fn new(compression: Compression, max_decoded_bytes: u64) -> Self {
         Self {
-            writer: LogBlockWriter::with_version(version),
+            writer: LogBlockWriter::new(),
             compression,
             max_decoded_bytes,
             range_ms: i64::MIN..i64::MAX,

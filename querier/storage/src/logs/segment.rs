@@ -9,11 +9,9 @@ use super::LogDeleteFilter;
 use super::merge::{BlockMerger, is_small_block};
 use crate::Error;
 use crate::columns::frame_builder::Compression;
-use crate::log_block::{LogBlock, LogBlockVersion, MAX_BLOCK_BYTES};
+use crate::log_block::{LogBlock, MAX_BLOCK_BYTES};
 use crate::segments::{self, DataSize, FULL_BUFFER_BYTES, Segment};
 
-/// The version of the blocks in memory. A flush converts them if the cluster does not allow it yet.
-const SEGMENT_VERSION: LogBlockVersion = LogBlockVersion::V3;
 /// Smaller segments are not compressed. They are merged soon, and zstd has a fixed cost for every column.
 const MIN_COMPRESSED_BYTES: usize = 32 << 10;
 /// The uncompressed size from which a segment groups its streams well enough to be stored as it is.
@@ -71,7 +69,7 @@ impl LogSegment {
             if input_bytes < MIN_COMPRESSED_BYTES { Compression::None } else { Compression::Zstd };
 
         // The segment list limits the size of the inputs.
-        let mut merger = BlockMerger::new(SEGMENT_VERSION, compression, u64::MAX);
+        let mut merger = BlockMerger::new(compression, u64::MAX);
         inputs.iter().try_for_each(|input| add(input, &mut merger))?;
         let blocks = merger.finish()?;
 
@@ -82,19 +80,15 @@ impl LogSegment {
         Ok(Self { blocks, uncompressed_bytes, memory_bytes })
     }
 
-    /// Adds all records to a merger that writes blocks of `version`.
-    pub(super) fn add_to(&self, merger: &mut BlockMerger, version: LogBlockVersion) -> Result<(), Error> {
+    /// Adds all records to a merger.
+    pub(super) fn add_to(&self, merger: &mut BlockMerger) -> Result<(), Error> {
         for block in &self.blocks {
             let is_well_sized = if self.uncompressed_bytes >= LARGE_SEGMENT_BYTES {
                 !is_small_block(&block.header)
             } else {
                 block.header.uncompressed_bytes() >= MAX_BLOCK_BYTES
             };
-            merger.add_block(
-                block,
-                is_well_sized && version == SEGMENT_VERSION,
-                &mut LogDeleteFilter::default(),
-            )?;
+            merger.add_block(block, is_well_sized, &mut LogDeleteFilter::default())?;
         }
         Ok(())
     }
@@ -125,6 +119,6 @@ impl Segment for LogSegment {
     }
 
     fn merge(segments: &[Arc<Self>]) -> Result<Self, Error> {
-        Self::build(segments, |segment, merger| segment.add_to(merger, SEGMENT_VERSION))
+        Self::build(segments, Self::add_to)
     }
 }

@@ -31,7 +31,6 @@ impl CompactionWriter<'_, '_> {
         input: &CompactionInput<'_>,
         tenant: &Tenant,
         rules: &[DownsamplingCutoff],
-        is_dense: bool,
     ) -> Result<u64, Error> {
         let prefix = keys::tenant(self.generation, input.shard, tenant);
         let bucket_resets = self.find_bucket_resets(input, tenant, rules)?;
@@ -43,7 +42,7 @@ impl CompactionWriter<'_, '_> {
         let mut labels: Vec<Labels> = Vec::new();
         let mut locations: Vec<(u32, u32)> = Vec::new();
         let mut times = TimestampColumnInterner::new(self.config.hash_seed);
-        let mut block = if is_dense { ValueBlockBuilder::dense() } else { ValueBlockBuilder::sliced() };
+        let mut block = ValueBlockBuilder::dense();
         let mut block_number = 0;
         let mut samples = 0;
 

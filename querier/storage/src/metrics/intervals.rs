@@ -167,7 +167,7 @@ impl CountedIntervals {
         }
     }
 
-    /// Encodes the complete state. Older versions read only the runs, and ignore the remaining bytes.
+    /// Encodes the complete state.
     pub(crate) fn encode(&self, out: &mut Writer<'_>) {
         out.i64(self.evicted_until_ms);
         out.u64(self.runs.len() as u64);

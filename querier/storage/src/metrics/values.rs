@@ -52,15 +52,9 @@ pub struct ValueBlockBuilder {
 }
 
 impl ValueBlockBuilder {
-    /// Creates a builder that splits floats into slices, for the long series of compacted windows.
-    pub fn sliced() -> Self {
-        Self { sliced: true, ..Self::default() }
-    }
-
-    /// Like [`Self::sliced`], but also writes dense columns. Every node in the cluster must be able to read
-    /// them.
+    /// Creates a builder for the long series of compacted windows, whose floats become dense columns or slices.
     pub fn dense() -> Self {
-        Self { dense: Some(DenseBuilder::default()), ..Self::sliced() }
+        Self { dense: Some(DenseBuilder::default()), sliced: true, ..Self::default() }
     }
 
     /// Adds a series. `times_number` is the number of its timestamp column.

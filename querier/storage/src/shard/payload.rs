@@ -159,7 +159,7 @@ impl PayloadWriter {
             encode_metadata(family, metadata, out);
         }
 
-        // Omit trailing empty sections, so that older versions with fewer signals can still decode the entry.
+        // Omit trailing empty sections, which the reader treats as empty.
         let section_count = events.iter().rposition(|section| !section.is_empty()).map_or(1, |last| last + 1);
         for section in events.iter().take(section_count) {
             out.u64(section.len() as u64);

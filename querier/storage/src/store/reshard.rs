@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use tricord_model::codec::Writer;
@@ -187,11 +186,6 @@ impl Store {
             return Ok(ValidatedBatch { is_empty: true, counts, ..ValidatedBatch::default() });
         }
         self.validate_tombstone(shard, &restored.tenant, kind, payload)
-    }
-
-    /// Undoes [`Store::allow_downsampling`], because a restore may not have written all samples of an interval.
-    pub fn pause_downsampling(&self) {
-        self.core.allows_downsampling.store(false, Ordering::Relaxed);
     }
 }
 

@@ -3,8 +3,6 @@
 //! Such a generation has only metrics, so it can be split into days at any time. The compactor splits it
 //! as soon as one of the conditions in this module stops holding.
 
-use std::sync::atomic::Ordering;
-
 use super::StoreCore;
 use crate::manifest::{ARCHIVE_CLASS, WINDOWS_PER_DAY, WINDOWS_PER_MONTH};
 use crate::shard::Shard;
@@ -19,8 +17,7 @@ pub(crate) const MIN_DAYS_PER_MONTH: usize = 8;
 impl StoreCore {
     /// Returns whether flushes may write days and months, and compactions may write months.
     pub(crate) fn writes_long_generations(&self) -> bool {
-        self.allows_long_generations.load(Ordering::Relaxed)
-            && self.config.compaction_windows.contains(&WINDOWS_PER_DAY)
+        self.config.compaction_windows.contains(&WINDOWS_PER_DAY)
     }
 
     /// Returns whether the retention period of a class permits generations of `windows` windows. Retention

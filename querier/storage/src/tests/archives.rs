@@ -46,7 +46,6 @@ fn shard_snapshot_includes_archives() {
     let archive = Tenant::default().archive("a").unwrap();
     write_sample_and_span(&node, &archive, 1);
     node.store().flush().unwrap();
-    assert_eq!(node.store().required_format(shard).unwrap(), ARCHIVES_SINCE);
     let (position, mut chunks) = node.store().snapshot(shard).unwrap();
     joiner.store().install(shard, position, &mut chunks).unwrap();
     joiner.reopen();

@@ -17,13 +17,13 @@ pub(super) fn new_node() -> TestNode {
     let node = TestNode::with_config(|config| {
         config.retention = RetentionPolicy::with_period_ms(Some(200 * DAY_MS));
     });
-    node.store().allow_long_generations(NOW_MS);
+    node.store().set_flush_clock(NOW_MS);
     node
 }
 
 fn restart(node: &mut TestNode) {
     node.reopen();
-    node.store().allow_long_generations(NOW_MS);
+    node.store().set_flush_clock(NOW_MS);
     node.store().commit(SHARD, node.store().position(SHARD).seq);
 }
 
@@ -99,15 +99,6 @@ fn backfill_is_flushed_in_months_and_days() {
     let found =
         node.reader().select(&[Matcher::equal("__name__", "a")], day_ms - 1, day_ms, u64::MAX).unwrap();
     assert_eq!(found[0].1.t_ms, [day_ms]);
-}
-
-#[test]
-fn older_format_level_flushes_single_windows() {
-    let mut node = new_node();
-    node.reopen();
-    write_days(&node, 0..1, 1.0);
-    flush(node.store());
-    assert_eq!(generations(&node), [(0, 1); 4]);
 }
 
 #[test]

@@ -47,7 +47,7 @@ fn backfill_survives_power_loss_before_ledger_is_written() {
     // Flushes and compacts the past, loses power, and returns the number of generations after the restart.
     let mut crash = |node: &mut TestNode| {
         let expected = (node.all_samples(), node.spans());
-        node.store().allow_long_generations(NOW_MS);
+        node.store().set_flush_clock(NOW_MS);
         node.store().flusher.flush(&|_, window_ms| window_ms < T0).unwrap();
 
         // The reader keeps the replaced generations on disk.

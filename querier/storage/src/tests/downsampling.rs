@@ -186,9 +186,9 @@ fn cleanup_waits_for_late_samples_and_applies_deletes() {
 }
 
 #[test]
-fn nothing_is_stored_until_all_nodes_can_read_it() {
+fn nothing_is_stored_until_downsampling_is_enabled() {
     let node = TestNode::with_raw_samples();
-    node.store().core.allows_downsampling.store(false, std::sync::atomic::Ordering::Relaxed);
+    node.store().set_downsampling_enabled(false);
     assert!(node.store().compact(DUE_MS, false, &|_| true).unwrap().windows > 0);
     assert_eq!((node.downsample_at(DUE_MS), node.stored_samples()), (0, 6 * 1_440));
 }
@@ -211,7 +211,7 @@ fn month_is_downsampled_when_all_of_it_is_due_and_survives_a_split() {
         let samples: Vec<_> = (0..120i64).map(|n| (day_ms + n * 15_000, (n * n % 101) as f64)).collect();
         node.write_at(batch(vec![series("temperature", 1, &samples)]), day_ms + WINDOW_MS);
     }
-    node.store().allow_long_generations(NOW_MS);
+    node.store().set_flush_clock(NOW_MS);
     node.store().flush().unwrap();
 
     let read_series = |reader: StoreReader| {

@@ -59,15 +59,6 @@ fn grace_period_survives_restarts() {
 }
 
 #[test]
-fn shard_with_an_expiry_entry_requires_format_8() {
-    let node = TestNode::new();
-    assert_eq!(node.store().required_format(SHARD).unwrap(), 0);
-
-    append_expiry(&node, &ExpiryDecision::default());
-    assert_eq!(node.store().required_format(SHARD).unwrap(), 8);
-}
-
-#[test]
 fn omitted_retention_accepts_writes_within_the_stored_period() {
     let stored = RetentionPolicy::with_period_ms(Some(400 * DAY_MS));
     let samples = [(T0 - 500 * DAY_MS, 1.0), (T0 - 100 * DAY_MS, 1.0), (T0, 1.0)];

@@ -609,14 +609,6 @@ fn rule_adds_no_reads_when_it_hides_nothing() {
     assert!(bytes("a", &expired) < bytes("a", &[]) + 100, "cleanup has already applied the rule");
 }
 
-#[test]
-fn snapshot_with_logs_requires_current_block_format() {
-    let node = TestNode::new();
-    node.write_logs(0, &[("a", DAY_START_MS, "x".to_owned())]);
-    node.store().flush().unwrap();
-    assert_eq!(node.store().required_format(ShardId(0)).unwrap(), crate::format::LOG_BLOCKS_V3_SINCE);
-}
-
 /// Writes 33,000 records to one window, so that its day is not sparse.
 fn fill_window(node: &TestNode, window: i64) -> Vec<TestLogRecord> {
     let records: Vec<TestLogRecord> =
@@ -678,30 +670,27 @@ fn sparse_day_has_one_block_until_late_records_fill_its_windows() {
 }
 
 #[test]
-fn blocks_span_windows_only_if_all_nodes_can_read_them() {
+fn blocks_of_a_sparse_day_span_windows() {
     // A compaction combines the windows of shard 0, and a flush those of shard 1.
-    for (is_allowed, expected) in [(true, 8), (false, 2)] {
-        let node = TestNode::new();
-        node.store().core.allows_log_blocks_v3.store(is_allowed, std::sync::atomic::Ordering::Relaxed);
-        let line = |window: i64| if window == 2 { "apricot" } else { "cranberry" }.to_owned();
-        let records = [0, 1, 2, 3].map(|window| ("a", DAY_START_MS + window * WINDOW_MS, line(window)));
+    let node = TestNode::new();
+    let line = |window: i64| if window == 2 { "apricot" } else { "cranberry" }.to_owned();
+    let records = [0, 1, 2, 3].map(|window| ("a", DAY_START_MS + window * WINDOW_MS, line(window)));
 
-        node.write_logs(0, &records);
-        node.store().flush().unwrap();
-        node.store().allow_long_generations(LATER_MS);
-        node.write_logs(1, &records);
-        node.store().flush().unwrap();
-        assert!(node.store().compact(LATER_MS, true, &|_| true).unwrap().windows > 0);
+    node.write_logs(0, &records);
+    node.store().flush().unwrap();
+    node.store().set_flush_clock(LATER_MS);
+    node.write_logs(1, &records);
+    node.store().flush().unwrap();
+    assert!(node.store().compact(LATER_MS, true, &|_| true).unwrap().windows > 0);
 
-        let search = LogsQuery { required_strings: vec![required_string("apricot")], ..match_all_query() };
-        assert_eq!(node.query_logs(&search).len(), expected);
-    }
+    let search = LogsQuery { required_strings: vec![required_string("apricot")], ..match_all_query() };
+    assert_eq!(node.query_logs(&search).len(), 8);
 }
 
 #[test]
 fn backfilled_day_of_logs_is_flushed_as_one_generation_and_replayed_once() {
     let mut node = TestNode::new();
-    node.store().allow_long_generations(LATER_MS);
+    node.store().set_flush_clock(LATER_MS);
     let record = |window: i64, line: &str| ("a", DAY_START_MS + window * WINDOW_MS, line.to_owned());
     let mut all: Vec<TestLogRecord> = (0..48).map(|window| record(window, "first")).collect();
 

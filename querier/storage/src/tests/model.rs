@@ -317,7 +317,7 @@ proptest! {
         let mut model = ReferenceModel::default();
 
         for step in &steps {
-            node.store().allow_long_generations(NOW_MS);
+            node.store().set_flush_clock(NOW_MS);
             run_step(&mut node, &mut model, step);
 
             check(&node, &model, &[], i64::MIN, i64::MAX - 1);

@@ -20,7 +20,7 @@ pub const SAMPLING_REACH_MS: i64 = DAY_MS;
 pub const SAMPLING_REACH_NS: u64 = (SAMPLING_REACH_MS * NANOS_PER_MS) as u64;
 /// Size of the trace ID hash that identifies an exception.
 const HASH_BITS: u32 = 56;
-/// Marks [`RandomnessSource::IdHash`] in an encoded threshold. Older releases reject it as out of range.
+/// Marks [`RandomnessSource::IdHash`] in an encoded threshold.
 const ID_HASH_FLAG: u64 = 1 << 57;
 
 /// The value of a trace that is compared with a threshold.

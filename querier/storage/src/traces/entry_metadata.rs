@@ -7,7 +7,7 @@ use tricord_model::codec::{CodecError, Reader, Writer};
 use tricord_model::{Epoch, Seq, SpanLinkReceipt, TraceId, span_note};
 
 /// Marks an entry whose spans may have copies in cold storage, and may therefore be counted twice. The marker is a
-/// receipt, because older versions ignore a receipt that matches no producer.
+/// receipt, because release 0.3.0 ignores a receipt that matches no producer.
 pub const COLD_WRITE_MARKER: SpanLinkReceipt<'static> = SpanLinkReceipt {
     producer_trace_id: TraceId([0; 16]),
     producer_span_id: [0; 8],
@@ -26,7 +26,7 @@ pub const COLD_WRITE_MARKER: SpanLinkReceipt<'static> = SpanLinkReceipt {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PeriodOptions {
     /// Whether the period's service graph edges are labeled with namespaces and environments. This is
-    /// false if an older version may deliver the period.
+    /// false only in entries from before format 9.
     pub has_edge_scopes: bool,
     /// The number of additional periods for which producer spans may wait for their consumers. The WAL retains
     /// the entries of these periods.

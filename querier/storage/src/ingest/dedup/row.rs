@@ -1,7 +1,7 @@
 //! The state row of the retry histories. `docs/internals/format.md` has the layout.
 //!
-//! Release 0.2.0 reads the row as a plain list of hashes, and appends to it. Every field is therefore aligned to
-//! eight bytes, so that nodes of both versions can exchange replica snapshots during an upgrade.
+//! The row consists of words of eight bytes. Release 0.2.0 wrote it as a plain list of hashes, and appended such hashes to
+//! the histories that it received in a snapshot.
 
 use std::sync::Arc;
 

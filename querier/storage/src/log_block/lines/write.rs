@@ -5,12 +5,13 @@ use crate::columns::column_frame::ColumnFrameWriter;
 use crate::columns::encode::ColumnEncoder;
 use crate::columns::frame_builder::{Compression, FrameBuilder, byte_width};
 use crate::columns::timestamps;
-use crate::log_block::LogBlockVersion;
 use crate::log_block::filter::FilterBuilder;
 use crate::log_block::templates::{BlockTemplates, TokenColumn};
 use crate::log_block::token_reader::find_equal_metadata;
 use crate::log_block::writer::BlockRow;
 
+/// The version of lines without field templates.
+const WORDS_VERSION: u8 = 2;
 /// A field column with fewer values shares the sections of the other columns, because a frame has a fixed cost.
 const MIN_FRAMED_VALUES: usize = 128;
 
@@ -26,7 +27,6 @@ enum ColumnLocation {
 /// Appends the encoded lines of sorted rows, and adds their n-grams to `filter`, except those of tokens that
 /// are stored in the metadata.
 pub(in crate::log_block) fn write<'a>(
-    version: LogBlockVersion,
     rows: &[BlockRow<'a>],
     templates: &'a BlockTemplates<'a>,
     filter: &mut FilterBuilder<'a>,
@@ -34,7 +34,7 @@ pub(in crate::log_block) fn write<'a>(
     out: &mut Vec<u8>,
 ) {
     filter.add_templates(rows, templates);
-    let locations = choose_locations(version, rows, templates);
+    let locations = choose_locations(rows, templates);
 
     let mut shared = ColumnEncoder::default();
     let mut frame_writer = ColumnFrameWriter::default();
@@ -46,7 +46,7 @@ pub(in crate::log_block) fn write<'a>(
             ColumnLocation::Metadata(_) => continue,
         };
 
-        let is_encoded = push_relative_to_time(version, column, rows, encoder);
+        let is_encoded = push_relative_to_time(column, rows, encoder);
         let distinct = if is_encoded { None } else { encoder.push(&column.tokens) };
         filter.add_values(distinct.as_deref().unwrap_or(&column.tokens));
 
@@ -61,27 +61,17 @@ pub(in crate::log_block) fn write<'a>(
     let distinct = shared.push(&verbatim_lines);
     filter.add_values(distinct.as_deref().unwrap_or(&verbatim_lines));
 
-    out.push(match version {
-        LogBlockVersion::V1 => 1,
-        _ if templates.field_template_count == 0 => 2,
-        _ => FIELDS_VERSION,
-    });
+    out.push(if templates.field_template_count == 0 { WORDS_VERSION } else { FIELDS_VERSION });
     encode_templates(templates, &locations).write_with(compression, out);
     shared.sections().into_iter().for_each(|section| section.write_with(compression, out));
     out.extend(frames);
 }
 
-fn choose_locations(
-    version: LogBlockVersion,
-    rows: &[BlockRow<'_>],
-    templates: &BlockTemplates<'_>,
-) -> Vec<ColumnLocation> {
+fn choose_locations(rows: &[BlockRow<'_>], templates: &BlockTemplates<'_>) -> Vec<ColumnLocation> {
     let choose = |(index, column): (usize, &TokenColumn<'_>)| {
-        let equal_name =
-            if version >= LogBlockVersion::V2 { find_equal_metadata(column, rows) } else { None };
         let is_large_field = index < templates.field_column_count && column.tokens.len() >= MIN_FRAMED_VALUES;
 
-        match equal_name {
+        match find_equal_metadata(column, rows) {
             Some(name) => ColumnLocation::Metadata(name),
             None if is_large_field => ColumnLocation::OwnFrame,
             None => ColumnLocation::SharedSections,
@@ -128,7 +118,6 @@ fn encode_templates(templates: &BlockTemplates<'_>, locations: &[ColumnLocation]
 
 /// Appends a column as offsets from the timestamps of its rows. Returns `false` if its tokens are not times.
 fn push_relative_to_time(
-    version: LogBlockVersion,
     column: &TokenColumn<'_>,
     rows: &[BlockRow<'_>],
     encoder: &mut ColumnEncoder,
@@ -138,5 +127,5 @@ fn push_relative_to_time(
         let times: Vec<i64> = (0..column.rows.len()).map(time_ns).collect();
         return encoder.push_timestamps(&column.tokens, &times);
     }
-    version >= LogBlockVersion::V2 && encoder.push_clock_fields(&column.tokens, &time_ns)
+    encoder.push_clock_fields(&column.tokens, &time_ns)
 }

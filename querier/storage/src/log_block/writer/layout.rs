@@ -27,7 +27,7 @@ struct SortKey {
 impl LogBlockWriter {
     /// Encodes any number of rows as blocks, and resets the writer.
     pub(crate) fn finish_blocks(&mut self, compression: Compression) -> Result<Vec<EncodedLogBlock>, Error> {
-        let writer = std::mem::replace(self, Self::with_version(self.version));
+        let writer = std::mem::take(self);
         let mut streams: Vec<_> = writer
             .streams
             .iter()

@@ -48,7 +48,7 @@ proptest! {
         ),
         max_decoded_bytes in 0..1000u64,
     ) {
-        let mut merger = BlockMerger::new(LogBlockVersion::V2, Compression::None, max_decoded_bytes);
+        let mut merger = BlockMerger::new(Compression::None, max_decoded_bytes);
         let mut expected = Vec::new();
         for (records, should_reuse) in inputs {
             let segment = seal(&records);
@@ -67,12 +67,10 @@ fn large_segment_has_a_block_per_service_and_is_encoded_once() {
     let stream_counts: Vec<_> = segment.blocks.iter().map(|block| block.header.streams.len()).collect();
     assert_eq!(stream_counts, [1, 1, 1]);
 
-    for (version, is_reused) in [(LogBlockVersion::V3, true), (LogBlockVersion::V2, false)] {
-        let mut merger = BlockMerger::new(version, Compression::Zstd, u64::MAX);
-        segment.add_to(&mut merger, version).unwrap();
+    let mut merger = BlockMerger::new(Compression::Zstd, u64::MAX);
+    segment.add_to(&mut merger).unwrap();
 
-        let blocks = merger.finish().unwrap();
-        let reused: Vec<_> = blocks.iter().zip(&segment.blocks).map(|(a, b)| Arc::ptr_eq(a, b)).collect();
-        assert_eq!(reused, [is_reused; 3], "{version:?}");
-    }
+    let blocks = merger.finish().unwrap();
+    let reused: Vec<_> = blocks.iter().zip(&segment.blocks).map(|(a, b)| Arc::ptr_eq(a, b)).collect();
+    assert_eq!(reused, [true; 3]);
 }

@@ -52,6 +52,11 @@ fn reads_sample_ranges() {
     }
 }
 
+/// Returns a builder for blocks of version 2, which the compacted windows of format 4 have.
+fn without_dense_columns() -> ValueBlockBuilder {
+    ValueBlockBuilder { dense: None, ..ValueBlockBuilder::dense() }
+}
+
 #[test]
 fn reads_any_range_of_long_series() {
     let starts = |n: i64| if n > 300 { n / 100 } else { 0 };
@@ -70,7 +75,7 @@ fn reads_any_range_of_long_series() {
     all[7].floats.iter_mut().for_each(|value| *value /= 100.0);
     all[8].floats[9] = 0.0;
     all[8].histograms.push((9, Arc::default()));
-    let sliced = assert_ranges_round_trip(ValueBlockBuilder::sliced(), &all);
+    let sliced = assert_ranges_round_trip(without_dense_columns(), &all);
     assert!(assert_ranges_round_trip(ValueBlockBuilder::dense(), &all) < sliced);
 }
 
@@ -101,7 +106,7 @@ fn uses_zstd_for_repetitive_series() {
     let all = [(0..1440).map(|n| Sample::float(n, (n * n % 31) as f64)).collect()];
     assert!(
         assert_ranges_round_trip(ValueBlockBuilder::dense(), &all)
-            <= assert_ranges_round_trip(ValueBlockBuilder::sliced(), &all) + 3
+            <= assert_ranges_round_trip(without_dense_columns(), &all) + 3
     );
 }
 

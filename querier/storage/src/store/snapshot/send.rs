@@ -13,19 +13,12 @@ use tricord_model::codec::Writer;
 use tricord_model::{Seq, ShardId};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::format::{
-    ARCHIVES_SINCE, COLD_TIER_SINCE, CURRENT_FORMAT, DENSE_COLUMNS_SINCE, DOWNSAMPLING_SINCE, EXPIRY_SINCE,
-    HASHED_SAMPLING_SINCE, LOG_BLOCKS_V2_SINCE, LOG_BLOCKS_V3_SINCE, LOGS_SINCE, MONTHS_SINCE,
-    PROFILE_DELETES_SINCE, PROFILES_SINCE, SPAN_COLUMNS_SINCE,
-};
-use crate::log_block::LogBlockVersion;
+use crate::format::CURRENT_FORMAT;
 use crate::manifest::{ARCHIVE_CLASS, ManifestEntry, decode_manifest_entry, encode_manifest_entry};
 use crate::shard::Shard;
 use crate::shard::handle::ShardHandle;
-use crate::signal::Signal;
 use crate::store_core::StoreCore;
 use crate::store_core::locks::ShardPin;
-use crate::tombstone::sampling::RandomnessSource;
 use crate::{ColdBackupOptions, Error, Store, WalPosition, keys};
 
 /// A shard snapshot as chunks of at most 1 MiB. Chunk boundaries have no meaning.
@@ -242,62 +235,6 @@ impl Store {
             }
         }
         Ok(bytes)
-    }
-
-    /// Returns the format version needed to read the data and sampling decisions in a shard's snapshot, or 0 if
-    /// every released version can read them.
-    ///
-    /// # Errors
-    /// [`Error::UnknownShard`].
-    pub fn required_format(&self, shard: ShardId) -> Result<u32, Error> {
-        let handle = self.core.handle(shard)?;
-        let is_dense = self.compactor.writes_dense_columns();
-        let logs_format = match self.core.log_block_version() {
-            LogBlockVersion::V1 => LOGS_SINCE,
-            LogBlockVersion::V2 => LOG_BLOCKS_V2_SINCE,
-            LogBlockVersion::V3 => LOG_BLOCKS_V3_SINCE,
-        };
-        let has_downsampling = self.core.writes_downsampled();
-
-        let state = handle.state.read();
-        let formats = state.manifest.values().flatten().flat_map(|entry| {
-            [
-                (entry.records[Signal::Logs] > 0).then_some(logs_format),
-                (entry.records[Signal::Traces] > 0).then_some(SPAN_COLUMNS_SINCE),
-                (entry.records[Signal::Profiles] > 0).then_some(PROFILES_SINCE),
-                (entry.is_compacted && is_dense).then_some(DENSE_COLUMNS_SINCE),
-                (entry.is_compacted && has_downsampling).then_some(DOWNSAMPLING_SINCE),
-                (entry.class == ARCHIVE_CLASS).then_some(ARCHIVES_SINCE),
-                entry.cold.map(|_| COLD_TIER_SINCE),
-                entry.is_month().then_some(MONTHS_SINCE),
-            ]
-        });
-
-        // Unflushed profiles are in the snapshot's WAL entries.
-        let mut memtables = state.windows.values().flat_map(|window| window.memtables());
-        let head_format =
-            memtables.any(|memtable| !memtable.tables.profiles.is_empty()).then_some(PROFILES_SINCE);
-        let mut decisions = state.tombstones.iter().filter_map(|tombstone| tombstone.sampling.as_ref());
-        let sampling_format = decisions
-            .any(|decision| decision.source == RandomnessSource::IdHash)
-            .then_some(HASHED_SAMPLING_SINCE);
-        let tiering_format = state.tiering.iter().next().map(|_| COLD_TIER_SINCE);
-        let expiry_format = state.expiry.as_ref().map(|_| EXPIRY_SINCE);
-        // Erasures have the same format version as expiry entries.
-        let erasure_format =
-            state.tombstones.iter().any(|tombstone| tombstone.is_erasure()).then_some(EXPIRY_SINCE);
-        let deletes_profiles = state.tombstones.iter().any(|tombstone| tombstone.deletion.deletes_profiles);
-
-        Ok(formats
-            .flatten()
-            .chain(head_format)
-            .chain(sampling_format)
-            .chain(tiering_format)
-            .chain(expiry_format)
-            .chain(erasure_format)
-            .chain(deletes_profiles.then_some(PROFILE_DELETES_SINCE))
-            .max()
-            .unwrap_or(0))
     }
 
     /// Returns the retention classes in which a shard has data, except the built-in classes.

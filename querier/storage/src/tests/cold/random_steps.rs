@@ -52,7 +52,7 @@ impl Replicas {
         replicas.commit();
 
         for (node, generations) in replicas.nodes.iter().zip([1, 8]) {
-            node.store().allow_long_generations(DAY_START_MS + 40 * DAY_MS);
+            node.store().set_flush_clock(DAY_START_MS + 40 * DAY_MS);
             assert_eq!(node.store().flush().unwrap().windows, generations);
         }
         replicas.nodes[0].store().attach_cold_storage(bucket, CACHE_BYTES).unwrap();

@@ -137,15 +137,12 @@ fn checkpoint_replays_entries_with_profiles() {
 fn followers_and_snapshots_have_the_profiles_and_detect_retries() {
     let (node, follower, mut joiner) = (TestNode::new(), TestNode::new(), TestNode::new());
     let mut model = Vec::new();
-    assert_eq!(node.store().required_format(SHARD).unwrap(), 0);
     write_rounds(&node, 0..3, &mut model);
-    assert_eq!(node.store().required_format(SHARD).unwrap(), PROFILES_SINCE);
     replicate(&node, &follower, 0);
     assert_matches_model(&follower, &model);
     assert_eq!(follower.write_profiles(&model).duplicates, 15);
 
     flush(&node);
-    assert_eq!(node.store().required_format(SHARD).unwrap(), PROFILES_SINCE);
     write_rounds(&node, 3..5, &mut model);
     let (position, mut chunks) = node.store().snapshot(SHARD).unwrap();
     joiner.store().install(SHARD, position, &mut chunks).unwrap();
