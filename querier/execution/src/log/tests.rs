@@ -84,7 +84,6 @@ impl TestStore {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
         let store = Store::open(StoreConfig::new(dir.path().join("store")), &|_| {}).unwrap();
-        store.allow_log_blocks_v3();
         store.create_shard(SHARD).unwrap();
         store.store_epoch(SHARD, Epoch(1)).unwrap();
         Self { store, _dir: dir }
