@@ -155,11 +155,12 @@ impl ReplicaManager {
             return Err(invalid("cannot restore a shard backup that has no entries"));
         }
 
-        if header.format == 0 || header.format > format {
+        if !(storage::OLDEST_FORMAT..=format).contains(&header.format) {
             let message = format!(
-                "the backup has format {}, but this node supports formats up to {format}; use a newer \
-                 version",
-                header.format
+                "the backup has format {}, but this node supports formats {} to {format}; restore it with the \
+                 version that created it",
+                header.format,
+                storage::OLDEST_FORMAT
             );
             return Err(invalid(&message));
         }

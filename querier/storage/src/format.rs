@@ -2,7 +2,7 @@
 
 /// The format version that this release writes.
 pub(crate) const CURRENT_FORMAT: u32 = 9;
+/// The oldest format that a release has written, and that this release reads.
+pub const OLDEST_FORMAT: u32 = 4;
 /// The first format that records whether removed data may remain in files.
 pub(crate) const SCRUB_MARKER_SINCE: u32 = 8;
-/// The first format that has a ledger.
-pub(crate) const LEDGER_SINCE: u32 = 3;

@@ -98,8 +98,9 @@ async fn restores_empty_shard_on_primary_and_replicates_it() {
     assert_eq!(follower.kind, ErrorKind::NotServing, "{follower}");
     // Incompatible settings and versions are rejected before anything changes.
     type CorruptHeaderFn = fn(&mut pb::SnapshotHeader);
-    let corruptions: [CorruptHeaderFn; 4] = [
+    let corruptions: [CorruptHeaderFn; 5] = [
         |header| header.format = u32::MAX,
+        |header| header.format = 3,
         |header| header.window_ms += 1,
         |header| header.classes.push("none".to_owned()),
         |header| header.cluster_id = "another".to_owned(),

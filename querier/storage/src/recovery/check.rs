@@ -86,7 +86,7 @@ struct StoreChecker<'c> {
 /// Verifies the store in `dir`, which must not be open. Calls `progress` repeatedly.
 ///
 /// # Errors
-/// [`Error`] if the check cannot run because the store does not exist, has a newer format, or cannot be read.
+/// [`Error`] if the check cannot run because the store does not exist, has an unsupported format, or cannot be read.
 pub fn check(dir: &Path, progress: &dyn Fn(CheckProgress)) -> Result<CheckReport, Error> {
     let window_ms = StoreConfig::new(dir).window_ms;
     let report = CheckReport::default();
@@ -97,8 +97,8 @@ pub fn check(dir: &Path, progress: &dyn Fn(CheckProgress)) -> Result<CheckReport
         return Err(Error::Invalid(format!("no store found in {}", dir.display())));
     }
 
-    let has_ledger = checker.check_format()?;
-    checker.check_ledger(has_ledger)?;
+    checker.check_format()?;
+    checker.check_ledger()?;
     match checker.open_rocks() {
         Ok(rocks) => {
             let bases = checker.check_rows(&rocks)?;
@@ -120,8 +120,7 @@ pub fn check(dir: &Path, progress: &dyn Fn(CheckProgress)) -> Result<CheckReport
 }
 
 impl StoreChecker<'_> {
-    /// Verifies the `FORMAT` file and returns whether the store must have a ledger.
-    fn check_format(&mut self) -> Result<bool, Error> {
+    fn check_format(&mut self) -> Result<(), Error> {
         let path = self.dir.join("FORMAT").display().to_string();
         let advice = format!(
             "recreate the file with these two lines: format={} and window_ms={}",
@@ -130,9 +129,7 @@ impl StoreChecker<'_> {
         );
 
         match format_file::read(self.dir) {
-            Ok(Some((version, window_ms))) if window_ms == self.window_ms => {
-                return Ok(version >= format::LEDGER_SINCE);
-            }
+            Ok(Some((_, window_ms))) if window_ms == self.window_ms => {}
             Ok(Some((_, window_ms))) => {
                 self.report_problem(
                     &path,
@@ -147,13 +144,10 @@ impl StoreChecker<'_> {
             }
             Err(error) => return Err(error),
         }
-        Ok(true)
+        Ok(())
     }
 
-    fn check_ledger(&mut self, is_required: bool) -> Result<(), Error> {
-        if !is_required {
-            return Ok(());
-        }
+    fn check_ledger(&mut self) -> Result<(), Error> {
         let path = self.dir.join(ledger::LEDGER_FILE).display().to_string();
         let advice = "remove the file or leave it; the node rewrites it at startup";
         let lost = "nothing directly, but other missing data cannot be detected without the ledger";

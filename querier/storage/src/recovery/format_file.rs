@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::format::CURRENT_FORMAT;
+use crate::format::{CURRENT_FORMAT, OLDEST_FORMAT};
 use crate::ledger::Ledger;
 use crate::recovery::safe_open;
 use crate::{Error, StoreConfig, durable, wal};
@@ -13,7 +13,7 @@ const FILE_NAME: &str = "FORMAT";
 /// file.
 ///
 /// # Errors
-/// [`Error::Corrupt`], [`Error::NewerFormat`] or [`Error::Io`].
+/// [`Error::Corrupt`], [`Error::NewerFormat`], [`Error::Invalid`] if the format is too old, or [`Error::Io`].
 pub(crate) fn read(dir: &Path) -> Result<Option<(u32, i64)>, Error> {
     let path = dir.join(FILE_NAME);
     let corrupt = || Error::corrupt(format!("{} is not a valid format file", path.display()));
@@ -30,6 +30,13 @@ pub(crate) fn read(dir: &Path) -> Result<Option<(u32, i64)>, Error> {
     let version = u32::try_from(field("format").ok_or_else(corrupt)?).map_err(|_| corrupt())?;
     if version > CURRENT_FORMAT {
         return Err(Error::NewerFormat { found: version, supported: CURRENT_FORMAT });
+    }
+    if version < OLDEST_FORMAT {
+        return Err(Error::Invalid(format!(
+            "{} has data format {version}, which no release has written; the oldest supported format is \
+             {OLDEST_FORMAT}; give this node a new data directory",
+            dir.display()
+        )));
     }
     Ok(Some((version, field("window_ms").ok_or_else(corrupt)?)))
 }

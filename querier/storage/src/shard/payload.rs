@@ -18,9 +18,6 @@ use crate::metrics::table::SingleSample;
 
 /// The payload format version. Version 2 denotes a delete entry.
 const VERSION: u8 = 3;
-/// The format of entries that older versions left in the WAL. It has no [`IS_NEXT_ID`], [`IS_PLAIN`] or
-/// [`IS_SINGLE`].
-const LEGACY_VERSION: u8 = 1;
 const HAS_LABELS: u8 = 1;
 const IS_DELTA: u8 = 2;
 const HAS_EXEMPLARS: u8 = 4;
@@ -178,7 +175,6 @@ pub(crate) struct PayloadReader<'a> {
     remaining_series: usize,
     previous_id: i64,
     base_ms: i64,
-    is_legacy: bool,
 }
 
 /// A series decoded from a payload. Its samples are returned separately.
@@ -197,15 +193,11 @@ impl<'a> PayloadReader<'a> {
     /// Decodes the fields that precede the series.
     pub(crate) fn new(bytes: &'a [u8]) -> Result<Self, Error> {
         let mut input = Reader::new(bytes);
-        let is_legacy = match input.u8()? {
-            VERSION => false,
-            LEGACY_VERSION => true,
-            _ => {
-                return Err(Error::corrupt(
-                    "WAL entry has an unknown format version; it may have been written by a newer release",
-                ));
-            }
-        };
+        if input.u8()? != VERSION {
+            return Err(Error::corrupt(
+                "WAL entry has an unknown format version; it may have been written by a newer release",
+            ));
+        }
 
         let tenant =
             Tenant::from_internal_name(input.str()?).map_err(|error| Error::corrupt(error.to_string()))?;
@@ -214,7 +206,7 @@ impl<'a> PayloadReader<'a> {
             evicted.push(input.u32()?);
         }
         let remaining_series = input.count(2)?;
-        Ok(Self { tenant, evicted, input, remaining_series, previous_id: 0, base_ms: 0, is_legacy })
+        Ok(Self { tenant, evicted, input, remaining_series, previous_id: 0, base_ms: 0 })
     }
 
     /// Decodes the next series if it has no labels and one plain sample, as most do. Returns `None` if no
@@ -225,7 +217,7 @@ impl<'a> PayloadReader<'a> {
         let Some(remaining_series) = self.remaining_series.checked_sub(1) else { return Ok(None) };
         let mut input = self.input.clone();
         let flags = input.u8()?;
-        if self.is_legacy || flags & !IS_NEXT_ID != IS_SINGLE {
+        if flags & !IS_NEXT_ID != IS_SINGLE {
             return Ok(None);
         }
         let id_delta = if flags == IS_SINGLE { input.i64()? } else { 1 };
@@ -275,13 +267,8 @@ impl<'a> PayloadReader<'a> {
     /// Decodes the ID and flags of the next series.
     #[inline]
     fn read_header(&mut self) -> Result<(u32, u8), Error> {
-        let input = &mut self.input;
-        let (id_delta, flags) = if self.is_legacy {
-            (input.i64()?, input.u8()? & (HAS_LABELS | IS_DELTA | HAS_EXEMPLARS))
-        } else {
-            let flags = input.u8()?;
-            (if flags & IS_NEXT_ID != 0 { 1 } else { input.i64()? }, flags)
-        };
+        let flags = self.input.u8()?;
+        let id_delta = if flags & IS_NEXT_ID != 0 { 1 } else { self.input.i64()? };
         Ok((self.advance_id(id_delta)?, flags))
     }
 
@@ -401,26 +388,6 @@ mod tests {
         let (series, _) = read(&bytes).unwrap();
         let expected = (0..100).map(|n| (n, None, vec![Sample::float(70_000, f64::from(n))]));
         assert_eq!(series, expected.collect::<Vec<_>>());
-    }
-
-    #[test]
-    fn decodes_legacy_payload() {
-        let mut bytes = Vec::new();
-        let out = &mut Writer::new(&mut bytes);
-        out.u8(1);
-        out.str("default");
-        out.u64(0);
-        out.u64(2);
-        let samples = [Sample::float(5, 1.5), Sample { start_ms: 3, ..Sample::float(9, 2.5) }];
-        for id_delta in [7, 1] {
-            out.i64(id_delta);
-            out.u8(0);
-            encode_samples(&samples, out);
-        }
-        out.u64(0);
-        out.bytes(&[]);
-        let (series, _) = read(&bytes).unwrap();
-        assert_eq!(series, [(7, None, samples.to_vec()), (8, None, samples.to_vec())]);
     }
 
     #[test]

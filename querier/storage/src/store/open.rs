@@ -70,7 +70,7 @@ impl Store {
             .map_err(|error| Error::io("create directory", &config.dir, &error))?;
         let format = format_file::check_or_initialize(&config)?;
 
-        let (ledger, is_ledger_intact) = read_ledger(&config, format)?;
+        let (ledger, is_ledger_intact) = read_ledger(&config)?;
         let (rocks, lost) = safe_open::open(&config, &ledger)?;
         let classes =
             RetentionClasses::open(&config.dir, &config.retention, || uses_classes(&rocks, &ledger))?;
@@ -190,12 +190,8 @@ fn uses_classes(rocks: &RocksDb, ledger: &Ledger) -> Result<bool, Error> {
 
 /// Returns the ledger and whether it is intact. If it is missing or corrupt, the store still opens, but
 /// cannot detect missing data during this startup.
-fn read_ledger(config: &StoreConfig, format: u32) -> Result<(Ledger, bool), Error> {
+fn read_ledger(config: &StoreConfig) -> Result<(Ledger, bool), Error> {
     let path = config.dir.join(ledger::LEDGER_FILE);
-    if format < format::LEDGER_SINCE {
-        // This format has no ledger, so any existing ledger file is stale.
-        return Ok((Ledger::default(), true));
-    }
     match Ledger::read(&config.dir) {
         Ok(Some(ledger)) => Ok((ledger, true)),
         Ok(None) => {

@@ -474,29 +474,12 @@ fn open_rejects_truncated_wal_and_missing_files() {
     assert!(message.contains("FORMAT is missing"), "{message}");
     // Save a ledger that lists a shard which is then dropped.
     node.open().unwrap();
-    node.store().create_shard(ShardId(7)).unwrap();
-    node.reopen();
-    let stale = std::fs::read(node.config.dir.join("LEDGER")).unwrap();
-    node.store().drop_shard(ShardId(7)).unwrap();
     node.store = None;
     // Without a ledger, the store serves the existing data and rewrites the ledger.
     std::fs::remove_file(node.config.dir.join("LEDGER")).unwrap();
     node.open().unwrap();
     assert_eq!(node.select(&[]).iter().map(|(_, points)| points.len()).sum::<usize>(), 40);
     assert!(node.config.dir.join("LEDGER").exists() && node.store().stats().corruptions_detected == 1);
-    // A directory in a format from before the ledger gets a new ledger. Any existing ledger is ignored.
-    for ledger in [None, Some(stale.as_slice())] {
-        node.store = None;
-        let path = node.config.dir.join("LEDGER");
-        std::fs::remove_file(&path).unwrap();
-        ledger.map_or(Ok(()), |bytes| std::fs::write(&path, bytes)).unwrap();
-        std::fs::write(node.config.dir.join("FORMAT"), "format=2\nwindow_ms=1800000\n").unwrap();
-        node.open().unwrap();
-        assert!(path.exists() && node.store().stats().corruptions_detected == 0);
-        assert!(node.store().corruption(ShardId(7)).is_none());
-    }
-    let format = std::fs::read_to_string(node.config.dir.join("FORMAT")).unwrap();
-    assert!(format.starts_with("format=9\n") && node.all_samples().len() == 1, "{format}");
 }
 
 #[test]

@@ -195,6 +195,10 @@ fn rejects_locked_or_incompatible_directory() {
     assert!(matches!(Store::open(other, &|_| {}), Err(Error::Invalid(_))));
     std::fs::write(node.config.dir.join("FORMAT"), "format=10\nwindow_ms=1800000\n").unwrap();
     assert!(matches!(node.open(), Err(Error::NewerFormat { found: 10, supported: 9 })));
+    std::fs::write(node.config.dir.join("FORMAT"), "format=3\nwindow_ms=1800000\n").unwrap();
+    for error in [node.open().unwrap_err(), check(&node.config.dir, &|_| {}).unwrap_err()] {
+        assert!(error.to_string().contains("the oldest supported format is 4"), "{error}");
+    }
     for corrupt in [&b""[..], b"format=\xff\nwindow_ms=1800000\n"] {
         std::fs::write(node.config.dir.join("FORMAT"), corrupt).unwrap();
         assert!(matches!(node.open(), Err(Error::Corrupt(_))));
