@@ -62,9 +62,6 @@ pub struct IdempotencyKeys {
 /// Format version, the first byte of an encoded batch. Batches are only sent between processes, so the format
 /// must be compatible only with adjacent releases.
 const VERSION: u8 = 3;
-/// The previous version, which differs only in not having [`OMITS_LABELS`]. It is accepted because ingesters
-/// may be older than data nodes during a rolling upgrade.
-const PREVIOUS_VERSION: u8 = 2;
 
 /// Item tags. Without the end tag, a batch truncated between two items would look complete.
 const END: u8 = 0;
@@ -73,7 +70,6 @@ const METADATA: u8 = 2;
 const SPANS: u8 = 3;
 const LOGS: u8 = 4;
 const IDEMPOTENCY_KEYS: u8 = 5;
-/// Data nodes without support for profiles reject a batch with this tag.
 const PROFILES: u8 = 6;
 
 /// The series' samples are increments.

@@ -1,4 +1,4 @@
-//! The origins of a batch's series. They travel beside the encoded batch, so that older data nodes ignore them.
+//! The origins of a batch's series. They travel beside the encoded batch, so that release 0.3.0 ignores them.
 
 /// The label that separates an OTLP input from the others that translate to the same series.
 pub const COLLISION_LABEL: &str = "otel_collision";

@@ -4,8 +4,7 @@ use bytes::Bytes;
 
 use super::{
     END, HAS_EXEMPLARS, HAS_WIRE_LABELS, IDEMPOTENCY_KEYS, IS_DELTA, IS_PLAIN, IdempotencyKeys,
-    KNOWN_SERIES_BYTES, LOGS, METADATA, OMITS_LABELS, PLAIN_SAMPLE_BYTES, PREVIOUS_VERSION, PROFILES, SERIES,
-    SPANS, VERSION,
+    KNOWN_SERIES_BYTES, LOGS, METADATA, OMITS_LABELS, PLAIN_SAMPLE_BYTES, PROFILES, SERIES, SPANS, VERSION,
 };
 use crate::codec::{CodecError, Reader};
 use crate::sample_codec::{decode_exemplars, decode_samples};
@@ -182,7 +181,7 @@ impl<'a> BatchView<'a> {
     /// [`CodecError`] if the input is truncated, malformed or of an unsupported version.
     pub fn read(bytes: &'a [u8]) -> Result<Self, CodecError> {
         let input = &mut Reader::new(bytes);
-        if !matches!(input.u8()?, VERSION | PREVIOUS_VERSION) {
+        if input.u8()? != VERSION {
             return Err(CodecError::Invalid("unsupported batch version"));
         }
         let mut view =

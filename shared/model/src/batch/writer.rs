@@ -169,7 +169,7 @@ impl BatchWriter {
     }
 
     /// Appends span link receipts. They are attached to an empty span section as a note (see
-    /// [`encode_spans_with_note`]), which older data nodes ignore.
+    /// [`encode_spans_with_note`]).
     pub fn push_receipts(&mut self, receipts: &ReceiptWriter) {
         self.start_item(SPANS);
         Writer::new(&mut self.bytes).bytes(&encode_spans_with_note(&[], receipts.bytes()));
