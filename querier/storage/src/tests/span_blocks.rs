@@ -1,15 +1,18 @@
 //! Tests of the span blocks that flushes and compaction write, and of the rows that a scan selects from them.
 
+use tricord_model::encode_spans;
 use tricord_model::protobuf::put;
 
 use super::compaction::{DAY_START_MS, LATER_MS};
 use super::error_spans::{read_error_spans, write_traces_with_errors};
 use super::sampling::{SHARD, named_span, sample, write};
 use super::*;
+use crate::block::compress_block;
 use crate::keys::{self, GenerationId, KeySection};
 use crate::reader::traces::span_batches::TraceLocator;
-use crate::traces::block::is_outdated;
+use crate::traces::block::may_have_verbatim_rows;
 use crate::traces::block::tests::encode_verbatim;
+use crate::traces::spans::StartTimeBounds;
 use crate::traces::{BlockPredicate, SpanBatch, SpanBlock, sort_spans};
 
 /// Returns the result of `inspect` for each block of a scan.
@@ -111,9 +114,62 @@ fn compaction_converts_verbatim_blocks() {
 
         let blocks = Vec::from_iter((1..9).flat_map(|number| stored_blocks(&node, number)));
         assert_eq!(
-            Vec::from_iter(blocks.iter().map(|block| is_outdated(block).unwrap())),
+            Vec::from_iter(blocks.iter().map(|block| may_have_verbatim_rows(block).unwrap())),
             vec![false; block_count]
         );
+        assert_intact(node, &expected);
+    }
+}
+
+/// Replaces the contents of the first generation with what format 4 stored: row-based blocks and a trace index.
+fn store_as_rows(node: &TestNode, spans: &[SpanRecord], spans_per_block: usize) {
+    let prefix = generation_prefix(DAY_START_MS, 1);
+    let rocks = &node.store().core.rocks;
+    for family in [keys::INDEX, keys::DATA] {
+        rocks.delete_range(family, &prefix, &keys::prefix_end(&prefix)).unwrap();
+    }
+
+    let mut batch = rocks.batch();
+    // In reverse, so that the index ends up with the first block of each trace.
+    for (number, block_spans) in spans.chunks(spans_per_block).enumerate().rev() {
+        let bounds: StartTimeBounds = block_spans.iter().map(|span| span.start_ns).collect();
+        let mut block = [bounds.min_ns, bounds.max_ns].map(u64::to_le_bytes).concat();
+        block.extend(compress_block(1, &encode_spans(block_spans)).unwrap());
+
+        batch.put(keys::DATA, &keys::block(&prefix, KeySection::Spans, number as u32), &block);
+        for span in block_spans {
+            batch.put(keys::INDEX, &keys::trace(&prefix, &span.trace_id), &[number as u8]);
+        }
+    }
+    rocks.write(batch, true).unwrap();
+}
+
+#[test]
+fn row_based_blocks_read_like_columnar_blocks() {
+    let range_start_ms = DAY_START_MS - DAY_START_MS % CHECKSUM_RANGE_MS;
+    let checksums = |node: &TestNode| {
+        node.store().checksums(SHARD, range_start_ms, LATER_MS, &Arc::default()).unwrap().checksums
+    };
+
+    for is_compacted in [false, true] {
+        let mut node = TestNode::new();
+        node.store().store_epoch(SHARD, Epoch(1)).unwrap();
+        write_traces_with_errors(&node, 1..21, 10, DAY_START_MS);
+        write_traces_with_errors(&node, 21..22, 10, DAY_START_MS + WINDOW_MS);
+        node.store().flush().unwrap();
+        let expected = node.spans();
+        let expected_checksums = checksums(&node);
+
+        // Each trace has four spans, so one trace continues in the second block.
+        let in_first_window = expected.iter().filter(|span| span.start_ms() < DAY_START_MS + WINDOW_MS);
+        store_as_rows(&node, &Vec::from_iter(in_first_window.cloned()), 50);
+        node.reopen();
+        if is_compacted {
+            assert_eq!(node.store().compact(LATER_MS, true, &|_| true).unwrap().windows, 1);
+        }
+
+        assert_eq!(rows_per_block(&node), [4, 50, 30]);
+        assert_eq!(checksums(&node), expected_checksums);
         assert_intact(node, &expected);
     }
 }

@@ -11,6 +11,7 @@ mod layout;
 mod message;
 mod read;
 mod remainders;
+mod row_based;
 mod rows;
 mod sampling;
 #[cfg(test)]
@@ -24,13 +25,14 @@ pub use context::SpanContext;
 pub use dictionary::{CellValue, SpanColumn};
 pub use filter::BlockPredicate;
 pub(crate) use index::BlockIndex;
-pub(crate) use layout::{decode_contexts, may_continue_in_next, span_count};
+pub(crate) use layout::{decode_contexts, may_continue_in_next, may_have_verbatim_rows, span_count};
 pub use read::{SpanBlock, SpanHeader, TraceRun};
+pub(crate) use row_based::to_columnar;
 pub(crate) use rows::{SpanRow, SpanRows};
 pub(crate) use sampling::{RetainedSpans, apply_sampling};
 #[cfg(test)]
 pub(crate) use write::encode;
-pub(crate) use write::{BlockSummary, EncodedBlock, convert, encode_sampled, is_outdated};
+pub(crate) use write::{BlockSummary, EncodedBlock, convert, encode_sampled};
 
 /// Indicates whether a block's first trace starts in the previous block, and whether its last trace continues
 /// in the next block.
@@ -40,12 +42,7 @@ pub(crate) struct BoundaryFlags {
     pub(crate) continues_in_next: bool,
 }
 
-impl BoundaryFlags {
-    /// For legacy blocks, which have no flags: both traces may cross the boundary.
-    pub(crate) const UNKNOWN: Self = Self { continues_previous: true, continues_in_next: true };
-}
-
-/// Version of columnar blocks. Version 1 stores complete protobuf messages; see [`spans`](super::spans).
+/// Version of columnar blocks. Version 1 stores complete protobuf messages; see [`row_based`].
 pub(crate) const VERSION: u8 = 2;
 /// Version of columnar blocks that also store a sampling weight for each trace.
 pub(crate) const SAMPLED_VERSION: u8 = 3;

@@ -5,9 +5,9 @@
 
 use std::sync::Arc;
 
-use super::block::{BlockIndex, BlockPredicate, EncodedBlock};
+use super::block::{BlockIndex, BlockPredicate, EncodedBlock, to_columnar};
 use super::segment::IndexedBlock;
-use super::spans::{self, StoredBlock};
+use super::spans::StoredBlock;
 use crate::Error;
 use crate::generation::{CacheKeyKind, GenerationReader};
 use crate::keys::{self, KeySection};
@@ -96,7 +96,8 @@ impl BlockScan<'_> {
             return Ok(true);
         }
 
-        let index = if self.caches_indexes { reader.block_index(section, number, bytes)? } else { None };
+        let bytes = &*to_columnar(bytes)?;
+        let index = self.caches_indexes.then(|| reader.block_index(section, number, bytes)).transpose()?;
         visit(StoredBlock { bytes, index: index.as_ref() })
     }
 
@@ -133,27 +134,23 @@ impl BlockScan<'_> {
 }
 
 impl GenerationReader<'_> {
-    /// Returns the cached index of a block, or `None` for a legacy block.
+    /// Returns the cached index of a columnar block.
     pub(super) fn block_index(
         &self,
         section: KeySection,
         number: u32,
         block: &[u8],
-    ) -> Result<Option<Arc<BlockIndex>>, Error> {
-        if spans::is_legacy(block) {
-            return Ok(None);
-        }
-
+    ) -> Result<Arc<BlockIndex>, Error> {
         let mut key = self.cache_key(CacheKeyKind::SpanBlockIndex);
         key.number(section as u64).number(u64::from(number)).number(block.len() as u64);
         key.bytes(&block[..block.len().min(BLOCK_IDENTITY_BYTES)]);
-        self.cache.get_or_load(key.finish(), || BlockIndex::build(block, None)).map(Some)
+        self.cache.get_or_load(key.finish(), || BlockIndex::build(block, None))
     }
 }
 
 /// The span blocks of one tenant and shard in one window of a generation.
 pub(crate) struct CachedSpanWindow {
-    /// The blocks with their numbers, or `None` if they are too large or in the legacy format.
+    /// The blocks with their numbers, or `None` if they are too large.
     blocks: Option<Vec<(u32, IndexedBlock)>>,
 }
 
@@ -169,9 +166,9 @@ impl CachedSpanWindow {
             }
 
             stored_bytes += block.len();
-            is_cacheable = stored_bytes <= MAX_CACHED_BYTES && !spans::is_legacy(block);
+            is_cacheable = stored_bytes <= MAX_CACHED_BYTES;
             if is_cacheable {
-                let encoded = EncodedBlock { block: block.to_vec(), filter: Vec::new() };
+                let encoded = EncodedBlock { block: to_columnar(block)?.into_owned(), filter: Vec::new() };
                 blocks.push((keys::block_number(key)?, IndexedBlock::new(encoded, None)?));
             }
             Ok(is_cacheable)

@@ -230,7 +230,7 @@ impl CompactionWriter<'_, '_> {
         }
 
         reader.source()?.scan(keys::DATA, &from, &to, &mut |key, block| {
-            // Older releases wrote no filter for a block that has spans without columns.
+            // Up to release 0.3.0, a block that has spans without columns got no filter.
             let filter = reader.span_filter(key)?;
             append(if filter.is_empty() {
                 block::convert(block)?

@@ -7,11 +7,11 @@ use std::sync::atomic::Ordering;
 use tricord_model::codec::Reader as ByteReader;
 use tricord_model::{SpanRecord, TraceId};
 
-use super::block::{self, BlockPredicate};
+use super::block::{self, BlockPredicate, to_columnar};
 use super::cache::SpanFilters;
 use super::spans::{self, StoredBlock};
 use crate::Error;
-use crate::catalog::{CatalogBuilder, ONLY_TENANT, resource_key};
+use crate::catalog::{CatalogBuilder, ONLY_TENANT};
 use crate::generation::catalog::CancelCheck;
 use crate::generation::{CacheKeyKind, GenerationReader};
 use crate::keys::{self, KeySection};
@@ -114,8 +114,9 @@ impl GenerationReader<'_> {
         bytes: &[u8],
         is_wanted: impl Fn(&TraceId) -> bool,
     ) -> Result<(Vec<SpanRecord>, Option<TraceId>), Error> {
+        let bytes = &*self.attribute_corruption(to_columnar(bytes))?;
         let index = self.attribute_corruption(self.block_index(KeySection::Spans, number, bytes))?;
-        self.attribute_corruption(StoredBlock { bytes, index: index.as_ref() }.decode_traces(is_wanted))
+        self.attribute_corruption(StoredBlock { bytes, index: Some(&index) }.decode_traces(is_wanted))
     }
 
     /// Returns the numbers of the blocks that may contain the given traces, in ascending order.
@@ -301,19 +302,8 @@ impl GenerationReader<'_> {
         let (from, to) = self.block_range(KeySection::Spans, None);
         self.scan(keys::DATA, &from, &to, &mut |_, block| {
             check_cancel()?;
-            if spans::is_legacy(block) {
-                let spans = spans::decode(block)?;
-                let mut ids = BTreeMap::new();
-                for span in &spans {
-                    let id = ids.entry(&span.resource[..]).or_insert_with(|| {
-                        catalog.resource_record(ONLY_TENANT, &resource_key(&span.resource))
-                    });
-                    catalog.add_time(*id, span.start_ms());
-                }
-                return Ok(true);
-            }
-
-            let block = SpanBlock::read(block)?;
+            let bytes = to_columnar(block)?;
+            let block = SpanBlock::read(&bytes)?;
             let contexts = block.contexts().iter();
             let ids: Vec<_> =
                 contexts.map(|context| catalog.resource_record(ONLY_TENANT, context.catalog_key())).collect();

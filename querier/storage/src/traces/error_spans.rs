@@ -6,7 +6,7 @@
 
 use tricord_model::Tenant;
 
-use super::block::{BoundaryFlags, EncodedBlock, SpanRows, convert, is_outdated};
+use super::block::{BoundaryFlags, EncodedBlock, SpanRows, convert, may_have_verbatim_rows};
 use super::merge::MergedSources;
 use super::sampling_compaction::write_sampled_blocks;
 use super::spans::{TARGET_BLOCK_BYTES, is_unweighted_columnar};
@@ -98,7 +98,11 @@ impl CompactionWriter<'_, '_> {
             if sampling.is_empty() {
                 reader.scan(keys::DATA, &from, &to, &mut |_, block| {
                     if !block.is_empty() {
-                        blocks.push(if is_outdated(block)? { convert(block)?.block } else { block.to_vec() });
+                        blocks.push(if may_have_verbatim_rows(block)? {
+                            convert(block)?.block
+                        } else {
+                            block.to_vec()
+                        });
                     }
                     Ok(true)
                 })?;

@@ -11,7 +11,7 @@ use crate::Error;
 
 /// A batch of spans in its stored form.
 pub enum SpanBatch<'a> {
-    /// Decoded spans, grouped by trace. They come from legacy blocks, or remain after deduplication.
+    /// Decoded spans, grouped by trace. They come from write buffers, or remain after deduplication.
     Records(&'a [SpanRecord]),
     /// The selected rows of a columnar block.
     Block(Box<SpanBlock<'a>>),

@@ -6,7 +6,7 @@ use std::hash::BuildHasher;
 use foldhash::fast::RandomState;
 use tricord_model::{SpanRecord, Tenant, TraceId};
 
-use super::block::{EncodedBlock, RetainedSpans};
+use super::block::{EncodedBlock, RetainedSpans, to_columnar};
 use super::rollup::{FINEST_LEVEL, RollupBuilder, SpanRollup};
 use super::spans;
 use crate::generation::{CompactionInput, CompactionWriter, GenerationReader};
@@ -69,7 +69,7 @@ pub(super) fn write_sampled_blocks(
     let mut retained = RetainedSpans::default();
     reader.scan(keys::DATA, from, to, &mut |_, block| {
         if !block.is_empty() {
-            retained.add_block(block.into(), sampling)?;
+            retained.add_block(to_columnar(block)?[..].into(), sampling)?;
         }
         // Combining blocks can join two runs of a trace, which readers expect only in sampled windows.
         if retained.bytes >= spans::TARGET_BLOCK_BYTES || !sampling.has_decisions() {

@@ -1,18 +1,14 @@
-//! Reads span blocks in either format. Legacy blocks hold complete messages with deduplicated resources and
-//! scopes. The current columnar format is in [`block`](super::block).
+//! Reads whole spans from [blocks](super::block), and defines their order and size.
 
 use std::cmp::Ordering;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use tricord_model::{SpanRecord, TraceId, decode_spans};
+use tricord_model::{SpanRecord, TraceId};
 
-use super::block::{BOUNDS_BYTES, BlockIndex, SAMPLED_VERSION, SpanBlock, VERSION};
+use super::block::{BOUNDS_BYTES, BlockIndex, SpanBlock, VERSION, to_columnar};
 use crate::Error;
-use crate::block::decompress_block;
 
-/// Version of blocks that hold complete messages.
-const LEGACY_VERSION: u8 = 1;
 /// A block is full when its spans reach this uncompressed size.
 pub(crate) const TARGET_BLOCK_BYTES: usize = 1 << 20;
 /// The estimated size of a span in addition to its message.
@@ -61,26 +57,17 @@ pub(crate) fn bounds(block: &[u8]) -> Result<StartTimeBounds, Error> {
         .ok_or_else(|| Error::corrupt("span block is truncated"))
 }
 
-/// Returns whether a block is not in the columnar format.
-pub(crate) fn is_legacy(block: &[u8]) -> bool {
-    !matches!(block.get(BOUNDS_BYTES), Some(&(VERSION | SAMPLED_VERSION)))
-}
-
 /// Returns whether a block is in the columnar format and has no sampling weights.
 pub(super) fn is_unweighted_columnar(block: &[u8]) -> bool {
     block.get(BOUNDS_BYTES) == Some(&VERSION)
 }
 
-/// Decodes all spans of a block.
+/// Decodes all spans of a block from the disk.
 pub(crate) fn decode(block: &[u8]) -> Result<Vec<SpanRecord>, Error> {
-    if is_legacy(block) {
-        let packed = block.get(BOUNDS_BYTES..).unwrap_or_default();
-        return Ok(decode_spans(&decompress_block(LEGACY_VERSION, packed, "span")?)?);
-    }
-    SpanBlock::read(block)?.into_spans()
+    SpanBlock::read(&to_columnar(block)?)?.into_spans()
 }
 
-/// A block in either format, from a segment or a generation.
+/// A columnar block from a segment or a generation.
 #[derive(Clone, Copy)]
 pub(crate) struct StoredBlock<'a> {
     pub(crate) bytes: &'a [u8],
@@ -95,23 +82,19 @@ impl<'a> From<&'a [u8]> for StoredBlock<'a> {
 }
 
 impl<'a> StoredBlock<'a> {
-    pub(crate) fn is_legacy(self) -> bool {
-        is_legacy(self.bytes)
-    }
-
-    /// Returns the index of a columnar block, and builds it if necessary.
+    /// Returns the index, and builds it if necessary.
     pub(crate) fn load_index(self) -> Result<Arc<BlockIndex>, Error> {
         self.index.cloned().map_or_else(|| BlockIndex::build(self.bytes, None).map(Arc::new), Ok)
     }
 
-    /// Opens all rows of a columnar block.
+    /// Opens all rows.
     pub(crate) fn open(self) -> Result<SpanBlock<'a>, Error> {
         SpanBlock::open(self.bytes, &self.load_index()?)
     }
 
     /// Decodes all spans.
     pub(crate) fn decode(self) -> Result<Vec<SpanRecord>, Error> {
-        if self.is_legacy() { decode(self.bytes) } else { self.open()?.into_spans() }
+        self.open()?.into_spans()
     }
 
     /// Visits the trace ID and span ID of each span of the given traces.
@@ -120,12 +103,6 @@ impl<'a> StoredBlock<'a> {
         traces: &BTreeSet<TraceId>,
         visit: &mut dyn FnMut((TraceId, [u8; 8])),
     ) -> Result<(), Error> {
-        if self.is_legacy() {
-            let (spans, _) = self.decode_traces(|id| traces.contains(id))?;
-            spans.iter().for_each(|span| visit((span.trace_id, span.span_id)));
-            return Ok(());
-        }
-
         let index = self.load_index()?;
         let ids = index.trace_ids(self.bytes).iter().copied().map(TraceId);
         for (position, id) in (0..).zip(ids).filter(|(_, id)| traces.contains(id)) {
@@ -140,13 +117,6 @@ impl<'a> StoredBlock<'a> {
         self,
         is_wanted: impl Fn(&TraceId) -> bool,
     ) -> Result<(Vec<SpanRecord>, Option<TraceId>), Error> {
-        if self.is_legacy() {
-            let mut spans = decode(self.bytes)?;
-            let last = spans.last().map(|span| span.trace_id);
-            spans.retain(|span| is_wanted(&span.trace_id));
-            return Ok((spans, last));
-        }
-
         let index = self.load_index()?;
         let traces = (0..).zip(index.trace_ids(self.bytes)).filter(|(_, id)| is_wanted(&TraceId(**id)));
         let positions: Vec<u32> = traces.map(|(position, _)| position).collect();

@@ -1,10 +1,9 @@
-//! Lists the resources and scopes of spans, where possible without decoding the spans.
+//! Lists the resources and scopes of spans, without decoding the spans.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use foldhash::HashMap;
-use tricord_model::SpanRecord;
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::generation::{CacheKeyKind, CacheWeight, GenerationReader};
@@ -31,7 +30,7 @@ impl RawMessage {
 
 impl StoreReader {
     /// Visits the resource and scope of the spans that start in `[start_ns, end_ns]`. A pair may be visited
-    /// more than once. Spans are decoded only for legacy blocks.
+    /// more than once.
     ///
     /// # Errors
     /// [`Error::Corrupt`] if stored data is corrupt, or [`Error::Cancelled`].
@@ -64,11 +63,6 @@ impl StoreReader {
             }
 
             self.visit_span_blocks(source, (start_ns, end_ns), &predicate, true, &mut |block| {
-                if block.is_legacy() {
-                    visit_record_contexts(&block.decode()?, (start_ns, end_ns), visit);
-                    return Ok(true);
-                }
-
                 // A block has only the contexts that its rows use.
                 let bounds = spans::bounds(block.bytes)?;
                 let index = block.load_index()?;
@@ -112,16 +106,10 @@ impl GenerationReader<'_> {
                 let bounds = spans::bounds(block)?;
                 (min_ns, max_ns) = (min_ns.min(bounds.min_ns), max_ns.max(bounds.max_ns));
 
-                let mut add = |resource: RawMessageRef<'_>, scope: RawMessageRef<'_>| {
-                    found.insert([resource, scope].map(RawMessage::new));
-                };
-                if spans::is_legacy(block) {
-                    visit_record_contexts(&spans::decode(block)?, (0, u64::MAX), &mut add);
-                } else {
-                    let contexts = block::decode_contexts(block)?;
-                    contexts
-                        .iter()
-                        .for_each(|context| add(context.resource[..].into(), context.scope[..].into()));
+                for context in block::decode_contexts(&block::to_columnar(block)?)? {
+                    found.insert(
+                        [&context.resource, &context.scope].map(|bytes| RawMessage::new(bytes[..].into())),
+                    );
                 }
                 Ok(true)
             })?;
@@ -136,18 +124,6 @@ impl GenerationReader<'_> {
                 hash: hasher.digest128(),
             })
         })
-    }
-}
-
-/// Visits the contexts of the spans that start in the range. Skips a span that shares its buffers with the
-/// previous one, which is common.
-fn visit_record_contexts(spans: &[SpanRecord], (start_ns, end_ns): (u64, u64), visit: ContextVisitor<'_>) {
-    let mut last_addresses = None;
-    for span in spans.iter().filter(|span| (start_ns..=end_ns).contains(&span.start_ns)) {
-        let addresses = [&span.resource, &span.scope].map(|bytes| (bytes.as_ptr(), bytes.len()));
-        if last_addresses.replace(addresses) != Some(addresses) {
-            visit(span.resource[..].into(), span.scope[..].into());
-        }
     }
 }
 

@@ -162,9 +162,6 @@ impl<'s> DistinctSpanScan<'s> {
         if bounds.max_ns < start_ns || bounds.min_ns > end_ns {
             return Ok(());
         }
-        if stored.is_legacy() {
-            return self.visit_records(&stored.decode()?, duplicates);
-        }
 
         let index = stored.load_index()?;
         let cache = self.reader.column_cache(stored);

@@ -16,9 +16,9 @@ use crate::Error;
 use crate::generation::{CacheKeyKind, CacheWeight, GenerationReader};
 use crate::keys::{self, KeySection};
 use crate::reader::StoreReader;
+use crate::traces::block::to_columnar;
 use crate::traces::{
-    AttributeScope, BlockPredicate, ColumnId, RollupGroup, RollupKey, RollupResolution, SpanBlock,
-    SpanRollup, spans,
+    AttributeScope, BlockPredicate, ColumnId, RollupGroup, RollupKey, RollupResolution, SpanBlock, SpanRollup,
 };
 
 /// Counts with more groups are not kept, because reading them would cost about as much as reading the blocks.
@@ -72,10 +72,6 @@ impl StoreReader {
             let mut counts = HashMap::default();
             let is_complete =
                 self.visit_span_blocks(source, (0, u64::MAX), &predicate, true, &mut |stored| {
-                    if stored.is_legacy() {
-                        return Ok(false);
-                    }
-
                     let cache = self.column_cache(stored);
                     let block =
                         SpanBlock::open_matching(stored.bytes, &stored.load_index()?, &predicate, 0, cache)?;
@@ -107,7 +103,7 @@ impl StoreReader {
             reader.scan(keys::DATA, &from, &to, &mut |key, block| {
                 self.check_cancel()?;
                 self.bytes_read.fetch_add(block.len() as u64, Ordering::Relaxed);
-                if spans::is_legacy(block) || !is_counted_exactly(&SpanBlock::read(block)?)? {
+                if !is_counted_exactly(&SpanBlock::read(&to_columnar(block)?)?)? {
                     mismatches.insert(keys::block_number(key)?);
                 }
                 Ok(mismatches.is_empty())

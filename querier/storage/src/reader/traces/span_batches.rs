@@ -198,13 +198,6 @@ impl<'a> TraceLocator<'a> {
         let source = unsampled.as_ref().unwrap_or(self.source);
 
         reader.visit_span_blocks(source, range, predicate, true, &mut |block| {
-            if block.is_legacy() {
-                let mut spans = block.decode()?;
-                self.boundary_traces = [spans.first(), spans.last()].map(|span| Some(span?.trace_id));
-                spans.retain(|span| span.start_ns >= horizon_ns);
-                return Ok(visit(SpanBatch::Records(&spans), self)?.is_continue());
-            }
-
             let index = block.load_index()?;
             let start_ns = range.0.max(horizon_ns);
             let cache = reader.column_cache(block);

@@ -62,7 +62,7 @@ pub(crate) fn span_count(block: &[u8]) -> Result<usize, Error> {
 }
 
 /// Returns whether any row of a block has no column values.
-pub(super) fn may_have_verbatim_rows(block: &[u8]) -> Result<bool, Error> {
+pub(crate) fn may_have_verbatim_rows(block: &[u8]) -> Result<bool, Error> {
     let (_, mut input) = read_preamble(block)?;
     for _ in 0..4 {
         EncodedFrame::skip(&mut input)?;

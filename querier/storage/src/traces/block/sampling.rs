@@ -32,16 +32,11 @@ impl RetainedSpans {
         block: StoredBlock<'_>,
         sampling: &PendingSampling,
     ) -> Result<(), Error> {
-        let (spans, boundary, previous_weights) = match block.is_legacy() {
-            true => (block.decode()?, BoundaryFlags::UNKNOWN, HashMap::default()),
-            false => {
-                let block = block.open()?;
-                let boundary = block.boundary();
-                let weights = block.traces(block.rows()).into_iter().map(|trace| (trace.id, trace.weight));
-                let weights: HashMap<_, _, RandomState> = weights.collect();
-                (block.into_spans()?, boundary, weights)
-            }
-        };
+        let block = block.open()?;
+        let boundary = block.boundary();
+        let weights = block.traces(block.rows()).into_iter().map(|trace| (trace.id, trace.weight));
+        let previous_weights: HashMap<_, _, RandomState> = weights.collect();
+        let spans = block.into_spans()?;
 
         let boundary_ids = [spans.first(), spans.last()].map(|span| span.map(|span| span.trace_id));
         let is_first = self.traces.is_empty();

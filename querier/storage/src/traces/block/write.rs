@@ -34,10 +34,9 @@ use tricord_model::codec::Writer;
 use tricord_model::logs::frame;
 use tricord_model::{SpanRecord, TraceId};
 
-use super::super::spans;
 use super::filter::BloomFilterBuilder;
-use super::layout::may_have_verbatim_rows;
 use super::message::column;
+use super::row_based::convert_row_based;
 use super::rows::{SpanRow, SpanRows};
 use super::{BoundaryFlags, SAMPLED_VERSION, SpanBlock, SpanContext, SpanHeader, VERSION, ZSTD_LEVEL};
 use crate::Error;
@@ -109,15 +108,10 @@ pub(crate) fn encode_sampled(
     Ok(rows.write(BlockLocation::Disk, &weights).0)
 }
 
-/// Returns whether an older release stored any span of a block without columns.
-pub(crate) fn is_outdated(block: &[u8]) -> Result<bool, Error> {
-    Ok(spans::is_legacy(block) || may_have_verbatim_rows(block)?)
-}
-
 /// Encodes a block again, with columns for all spans and with a Bloom filter. The traces keep their order.
 pub(crate) fn convert(block: &[u8]) -> Result<EncodedBlock, Error> {
-    if spans::is_legacy(block) {
-        return encode(&spans::decode(block)?, BoundaryFlags::UNKNOWN);
+    if let Some(converted) = convert_row_based(block)? {
+        return Ok(converted);
     }
 
     let block = SpanBlock::read(block)?;

@@ -44,12 +44,6 @@ struct ServiceBuilder {
 impl OperationIndexBuilder {
     /// Adds the spans of a block, and returns their count.
     pub(crate) fn add_block(&mut self, block: StoredBlock<'_>) -> Result<u64, Error> {
-        if block.is_legacy() {
-            let spans = block.decode()?;
-            rows::visit_records(&spans, ALL_TIME, &mut |operation, starts| self.add(operation, starts));
-            return Ok(spans.len() as u64);
-        }
-
         let block = block.open()?;
         rows::visit_block(&block, ALL_TIME, &mut |operation, starts| self.add(operation, starts))?;
         Ok(block.rows().len() as u64)

@@ -7,6 +7,7 @@ use super::index::OperationIndex;
 use crate::Error;
 use crate::generation::GenerationReader;
 use crate::keys::{self, KeySection};
+use crate::traces::block::to_columnar;
 
 /// Verifies that a generation's stored index matches its blocks. An incomplete index depends on the limits of the
 /// release that wrote it, so it is only decoded.
@@ -35,7 +36,7 @@ pub(crate) fn index_blocks(
     generation.scan(keys::DATA, &from, &to, &mut |_, block| {
         check_cancel()?;
         generation.bytes_read.fetch_add(block.len() as u64, Ordering::Relaxed);
-        builder.add_block(block.into())?;
+        builder.add_block(to_columnar(block)?[..].into())?;
         Ok(true)
     })?;
     Ok(builder)

@@ -7,7 +7,7 @@ use rand::{Rng, SeedableRng};
 use tricord_model::protobuf::{ProtoFields, WireValue, put};
 use tricord_otlp::schema::{ANY_VALUE, FieldKind, MessageSchema, RESOURCE, SCOPE};
 
-use super::super::{BlockPredicate, convert, is_outdated};
+use super::super::{BlockPredicate, convert, may_have_verbatim_rows};
 use super::*;
 
 const UNKNOWN_FIELD: u32 = 99;
@@ -181,7 +181,7 @@ proptest! {
         let reencoded = Vec::from_iter(spans.iter().map(|span| reencode_span(span, rng)));
 
         let [first, second] = [&spans, &reencoded].map(|spans| encode(spans, BoundaryFlags::default()).unwrap());
-        prop_assert!(!is_outdated(&second.block).unwrap());
+        prop_assert!(!may_have_verbatim_rows(&second.block).unwrap());
         prop_assert_eq!((&first.block, &first.filter), (&second.block, &second.filter));
 
         let returned = sorted(round_trip(&reencoded));
@@ -198,7 +198,7 @@ proptest! {
         prop_assert_eq!(column_values(&verbatim), column_values(&expected.block));
 
         let converted = convert(&verbatim).unwrap();
-        prop_assert!(is_outdated(&verbatim).unwrap());
+        prop_assert!(may_have_verbatim_rows(&verbatim).unwrap());
         prop_assert_eq!((converted.block, converted.filter), (expected.block, expected.filter));
     }
 }
@@ -209,7 +209,7 @@ fn a_span_without_columns_does_not_disable_the_filter() {
     let spans = [span(1, "ann"), SpanRecord { end_ns: 0, ..span(2, "bob") }];
 
     let encoded = encode(&spans, BoundaryFlags::default()).unwrap();
-    assert!(is_outdated(&encoded.block).unwrap());
+    assert!(may_have_verbatim_rows(&encoded.block).unwrap());
 
     let may_match = |user: &str| BlockPredicate::new([("user", user)]).may_match(&encoded.filter);
     assert_eq!(["ann", "bob", "eve"].map(may_match), [true, true, false]);
