@@ -9,6 +9,7 @@ mod backup;
 mod checksums;
 mod chunks;
 mod configure;
+mod finalization;
 mod handle;
 mod heartbeat;
 mod incoming_snapshot;
@@ -166,6 +167,7 @@ impl ReplicaManager {
         }
 
         tokio::spawn(replicas.clone().follow_map());
+        tokio::spawn(replicas.clone().raise_format_when_finalized());
         tokio::spawn(replicas.clone().run_ticker());
         tokio::spawn(replicas.clone().resync_corrupt_replicas());
         tokio::spawn(replicas.clone().persist_maps());

@@ -94,10 +94,7 @@ impl StoreResharder {
         };
 
         let store = Store::open(config, &|_| ())?;
-        let (format, _) = store.layout();
-        if header.format > format {
-            return Err(storage::Error::NewerFormat { found: header.format, supported: format }.into());
-        }
+        store.raise_format(header.format)?;
         store.attach_cold_storage(Arc::new(DirectoryBucket(dir.join("cold"))), COLD_CACHE_BYTES)?;
 
         let mut data = chunks.map(|chunk| match chunk {

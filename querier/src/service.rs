@@ -275,12 +275,11 @@ fn node_status(replicas: &ReplicaManager) -> pb::NodeStatusResponse {
 /// Returns the status fields that depend only on the store, not on the node's identity.
 pub(crate) fn store_status(store: &Store) -> pb::NodeStatusResponse {
     let stats = store.stats();
-    let (format, window_ms) = store.layout();
     pb::NodeStatusResponse {
         disk_bytes: stats.disk_bytes + stats.wal_bytes,
         memory_bytes: stats.memory_bytes,
-        format,
-        window_ms,
+        format: storage::CURRENT_FORMAT,
+        window_ms: store.window_ms(),
         classes: store.classes(),
         resumes_snapshots: true,
         ..Default::default()

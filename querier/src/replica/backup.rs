@@ -57,9 +57,9 @@ impl ReplicaManager {
                 Some((after, through)) => store.snapshot_tail(shard, after, through)?.ok_or_else(trimmed)?,
                 None => store.snapshot_for_backup(shard, cold_options)?,
             };
-            Ok::<_, Error>((end, chunks, store.shard_classes(shard)?))
+            Ok::<_, Error>((end, chunks, store.shard_classes(shard)?, store.format()))
         });
-        let (end, chunks, classes) = snapshot_task.await.map_err(Error::internal)??;
+        let (end, chunks, classes, format) = snapshot_task.await.map_err(Error::internal)??;
 
         if end.seq < required_seq {
             let message = format!(
@@ -69,7 +69,6 @@ impl ReplicaManager {
             return Err(Error::new(ErrorKind::Unavailable, message));
         }
 
-        let (format, window_ms) = self.store.layout();
         let header = pb::SnapshotHeader {
             cluster_id: self.cluster_id.clone(),
             from_node: self.node.0,
@@ -79,7 +78,7 @@ impl ReplicaManager {
             last_seq: end.seq.0,
             last_epoch: end.epoch.0,
             format,
-            window_ms,
+            window_ms: self.store.window_ms(),
             classes,
             is_tail: tail.is_some(),
             ..pb::SnapshotHeader::default()

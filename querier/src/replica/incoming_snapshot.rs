@@ -134,6 +134,9 @@ impl ReplicaManager {
                     return Ok(response);
                 }
 
+                // The sender may have seen the finalization before this node. Release 0.3.0 sends the format 0.
+                self.store.raise_format(header.format)?;
+
                 // Placement reserves disk space for one replica of the shard, not for two.
                 self.with_machine(handle, |machine, _| machine.on_snapshot_installed(LogPosition::default()));
                 runtime.block_on(self.drop_obsolete_data(handle))?;

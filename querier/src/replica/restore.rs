@@ -14,7 +14,7 @@ use std::time::Duration;
 
 use tricord_model::{Epoch, Seq, ShardId};
 use tricord_replication::{LogPosition, ReplicaConfig, ShardStateMachine};
-use tricord_routing::{ShardConfig, ShardMap};
+use tricord_routing::{ShardConfig, ShardMap, not_finalized_message};
 use tricord_runtime::blocking;
 use tricord_wire::proto::datanode as pb;
 use tricord_wire::{Error, ErrorKind, ResponseStream};
@@ -22,7 +22,7 @@ use tricord_wire::{Error, ErrorKind, ResponseStream};
 use super::chunks::{invalid, next_chunk, receive_chunks};
 use super::handle::ReplicaState;
 use super::{ReplicaHandle, ReplicaManager, shard_not_hosted};
-use tricord_storage as storage;
+use tricord_storage::{self as storage, CURRENT_FORMAT, OLDEST_FORMAT, PREVIOUS_FORMAT};
 
 /// Timeout for the metadata service to apply a restore proposal.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -38,10 +38,15 @@ impl ReplicaManager {
 
     /// Rejects expiry during a restore, and before the first shard map shows whether one is running.
     pub(crate) fn check_may_expire(&self) -> Result<(), Error> {
+        self.check_has_map()?;
+        self.check_not_restoring()
+    }
+
+    fn check_has_map(&self) -> Result<(), Error> {
         if self.cluster.map().version == 0 {
             return Err(Error::new(ErrorKind::Unavailable, "this data node has no shard map yet"));
         }
-        self.check_not_restoring()
+        Ok(())
     }
 
     /// Adds the fields that `tricord cluster restore` checks. Blocks during the WAL replay.
@@ -75,8 +80,8 @@ impl ReplicaManager {
     ///
     /// # Errors
     /// - `StaleEpoch` or `NotServing` if the caller should refresh its shard map or try another node.
-    /// - `Invalid` if the shard has client data or the backup is incompatible with this node. Nothing was
-    ///   changed.
+    /// - `Invalid` if the shard has client data, or if the backup is incompatible with this node or needs a
+    ///   finalized upgrade. Nothing was changed.
     /// - `Corrupt` if the stream is corrupt or interrupted. The shard is left empty.
     pub(crate) async fn restore(
         self: &Arc<Self>,
@@ -94,6 +99,11 @@ impl ReplicaManager {
         let header = first.header.clone().ok_or_else(|| invalid("the first chunk has no header"))?;
         self.check_recipient(&header.cluster_id, header.to_node)?;
         self.check_backup_compatible(&header)?;
+
+        // The task that follows the finalization may not have raised the format yet.
+        let store = self.store.clone();
+        let format = header.format;
+        blocking(move || store.raise_format(format)).await?;
 
         let shard = ShardId(header.shard);
         let last = Seq(header.last_seq);
@@ -150,21 +160,25 @@ impl ReplicaManager {
     }
 
     fn check_backup_compatible(&self, header: &pb::SnapshotHeader) -> Result<(), Error> {
-        let (format, window_ms) = self.store.layout();
         if header.last_seq == 0 {
             return Err(invalid("cannot restore a shard backup that has no entries"));
         }
 
-        if !(storage::OLDEST_FORMAT..=format).contains(&header.format) {
+        let format = header.format;
+        if !(OLDEST_FORMAT..=CURRENT_FORMAT).contains(&format) {
             let message = format!(
-                "the backup has format {}, but this node supports formats {} to {format}; restore it with the \
-                 version that created it",
-                header.format,
-                storage::OLDEST_FORMAT
+                "the backup has format {format}, but this node supports formats {OLDEST_FORMAT} to \
+                 {CURRENT_FORMAT}; restore it with the version that created it"
             );
             return Err(invalid(&message));
         }
 
+        self.check_has_map()?;
+        if format > PREVIOUS_FORMAT && !self.cluster.map().is_finalized() {
+            return Err(invalid(&not_finalized_message(&format!("a backup of data format {format}"))));
+        }
+
+        let window_ms = self.store.window_ms();
         if header.window_ms != window_ms {
             let message = format!(
                 "the backup has windows of {} ms, but this node has windows of {window_ms} ms",

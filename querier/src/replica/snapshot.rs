@@ -132,6 +132,7 @@ impl ReplicaManager {
             epoch: epoch.0,
             last_seq: end.seq.0,
             last_epoch: end.epoch.0,
+            format: self.store.format(),
             ..pb::SnapshotHeader::default()
         };
         self.send_chunks(header, chunks, &self.metrics.snapshot_bytes, sender)

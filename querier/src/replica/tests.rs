@@ -4,6 +4,7 @@
 mod backup;
 mod checksums;
 mod corruption;
+mod finalization;
 mod ha_elections;
 mod snapshots;
 mod stale_markers;

@@ -68,7 +68,7 @@ pub use crate::config::{
 };
 pub use crate::error::{BucketError, Error};
 pub use crate::expiry::{ExpiryAges, ExpiryDecision, ExpiryTarget};
-pub use crate::format::OLDEST_FORMAT;
+pub use crate::format::{CURRENT_FORMAT, OLDEST_FORMAT, PREVIOUS_FORMAT};
 pub use crate::generation::CheckStats;
 pub use crate::ingest::{RETRY_PERIOD_MS, RetryHashes};
 pub use crate::reader::StoreReader;

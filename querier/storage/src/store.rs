@@ -22,6 +22,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
+use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tricord_model::{Epoch, Seq, ShardId, Tenant};
 use tricord_rocks::RocksDb;
@@ -51,10 +52,12 @@ pub struct Store {
     pub(crate) recovery: Recovery,
     scrub: scrub::ScrubState,
     epochs: epochs::EpochQueue,
+    /// The version in the `FORMAT` file. The lock serializes the writes of that file.
+    format: Mutex<u32>,
 }
 
 impl Store {
-    pub(crate) fn new(core: Arc<StoreCore>) -> Self {
+    pub(crate) fn new(core: Arc<StoreCore>, format: u32) -> Self {
         let ledger = Arc::new(LedgerWriter::new(Arc::clone(&core)));
         Self {
             epochs: epochs::EpochQueue::default(),
@@ -62,6 +65,7 @@ impl Store {
             compactor: Compactor::new(Arc::clone(&core), Arc::clone(&ledger)),
             recovery: Recovery::new(Arc::clone(&core), Arc::clone(&ledger)),
             scrub: scrub::ScrubState::default(),
+            format: Mutex::new(format),
             core,
             ledger,
         }

@@ -23,7 +23,7 @@ async fn try_backup(
 }
 
 /// Retries until the replica serves the backup.
-async fn backup(cluster: &ClusterHandle, node: u64, shard: u32) -> BackupChunks {
+pub(super) async fn backup(cluster: &ClusterHandle, node: u64, shard: u32) -> BackupChunks {
     let started = Instant::now();
     loop {
         let epoch = cluster.map().shard(ShardId(shard)).unwrap().epoch.0;
@@ -36,7 +36,7 @@ async fn backup(cluster: &ClusterHandle, node: u64, shard: u32) -> BackupChunks 
 }
 
 /// Rewrites the header of a backup for a node of another cluster.
-fn readdress(cluster: &ClusterHandle, mut chunks: BackupChunks, node: u64) -> BackupChunks {
+pub(super) fn readdress(cluster: &ClusterHandle, mut chunks: BackupChunks, node: u64) -> BackupChunks {
     let map = cluster.map();
     let header = chunks[0].header.as_mut().unwrap();
     header.epoch = map.shard(ShardId(header.shard)).unwrap().epoch.0;
@@ -45,7 +45,7 @@ fn readdress(cluster: &ClusterHandle, mut chunks: BackupChunks, node: u64) -> Ba
     chunks
 }
 
-async fn restore(
+pub(super) async fn restore(
     cluster: &ClusterHandle,
     node: u64,
     chunks: BackupChunks,

@@ -124,7 +124,7 @@ impl StoreChecker<'_> {
         let path = self.dir.join("FORMAT").display().to_string();
         let advice = format!(
             "recreate the file with these two lines: format={} and window_ms={}",
-            format::CURRENT_FORMAT,
+            format::PREVIOUS_FORMAT,
             self.window_ms
         );
 

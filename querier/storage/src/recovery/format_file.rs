@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use crate::format::{CURRENT_FORMAT, OLDEST_FORMAT};
+use crate::format::{CURRENT_FORMAT, OLDEST_FORMAT, PREVIOUS_FORMAT};
 use crate::ledger::Ledger;
 use crate::recovery::safe_open;
 use crate::{Error, StoreConfig, durable, wal};
@@ -58,14 +58,6 @@ pub(crate) fn check_or_initialize(config: &StoreConfig) -> Result<u32, Error> {
     Ok(version)
 }
 
-/// Upgrades an older directory to the current format. Older releases cannot open it afterward.
-///
-/// # Errors
-/// [`Error::Io`] if the file cannot be written.
-pub(crate) fn upgrade(config: &StoreConfig, version: u32) -> Result<(), Error> {
-    if version < CURRENT_FORMAT { write(config) } else { Ok(()) }
-}
-
 /// Returns whether the directory has never held a store: it has no database, no WAL, and no ledger that lists
 /// shards.
 fn is_new(dir: &Path) -> Result<bool, Error> {
@@ -93,12 +85,12 @@ fn is_new(dir: &Path) -> Result<bool, Error> {
 }
 
 /// Writes an empty ledger and the `FORMAT` file to a new directory. Fails if the directory already holds a
-/// store.
+/// store. It gets the previous format, because the node may join a cluster whose upgrade is not finalized.
 fn initialize(config: &StoreConfig) -> Result<u32, Error> {
     if !is_new(&config.dir)? {
         let window_ms = config.window_ms;
         return Err(Error::corrupt(format!(
-            "{} is missing from an existing store; it should contain the lines format={CURRENT_FORMAT} \
+            "{} is missing from an existing store; it should contain the lines format={PREVIOUS_FORMAT} \
              and window_ms={window_ms}, unless a different window length was configured; restore it \
              along with any other missing files, or give this node a new data directory so that its \
              shards are resynced",
@@ -107,11 +99,12 @@ fn initialize(config: &StoreConfig) -> Result<u32, Error> {
     }
     // A directory without a database has no shards, so its ledger is empty.
     Ledger::default().write(&config.dir)?;
-    write(config)?;
-    Ok(CURRENT_FORMAT)
+    write(config, PREVIOUS_FORMAT)?;
+    Ok(PREVIOUS_FORMAT)
 }
 
-fn write(config: &StoreConfig) -> Result<(), Error> {
-    let text = format!("format={CURRENT_FORMAT}\nwindow_ms={}\n", config.window_ms);
+/// Durably replaces the `FORMAT` file.
+pub(crate) fn write(config: &StoreConfig, version: u32) -> Result<(), Error> {
+    let text = format!("format={version}\nwindow_ms={}\n", config.window_ms);
     durable::replace(&config.dir, FILE_NAME, text.as_bytes())
 }

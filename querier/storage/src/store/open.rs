@@ -26,7 +26,7 @@ const READ_AHEAD_BYTES: u64 = 256 << 20;
 
 impl Store {
     /// Opens or creates a store. Replays the WAL, truncates a torn tail and reports any other corruption.
-    /// Calls `progress` during the replay.
+    /// Calls `progress` during the replay. A new or older directory gets [`format::PREVIOUS_FORMAT`].
     ///
     /// # Errors
     /// [`Error`] if another process has locked the directory, a newer build wrote it, it is corrupt, or the
@@ -94,7 +94,7 @@ impl Store {
         let _ = core.wal.set(wal);
 
         // From here on, a failure drops the store, which closes the WAL and unlocks the directory.
-        let store = Arc::new(Self::new(core));
+        let store = Arc::new(Self::new(core, format));
         let core = &store.core;
         replay(&store)?;
         store.ledger.write()?;
@@ -106,9 +106,34 @@ impl Store {
             // Earlier formats did not record removals.
             core.scrub_marker.set()?;
         }
-        format_file::upgrade(&core.config, format)?;
+        store.raise_format(format::PREVIOUS_FORMAT)?;
         read_ahead(core);
         Ok(store)
+    }
+
+    /// Returns the format of the directory, which the reader of a snapshot must support. Read it after taking the
+    /// snapshot. Waits for a running [`Store::raise_format`].
+    #[must_use]
+    pub fn format(&self) -> u32 {
+        *self.format.lock()
+    }
+
+    /// Durably raises the format of the directory to at least `version`. A release with an older format cannot open
+    /// the directory afterward.
+    ///
+    /// # Errors
+    /// [`Error::NewerFormat`] if the format is unsupported, or [`Error::Io`] if the disk is full or fails.
+    pub fn raise_format(&self, version: u32) -> Result<(), Error> {
+        if version > format::CURRENT_FORMAT {
+            return Err(Error::NewerFormat { found: version, supported: format::CURRENT_FORMAT });
+        }
+
+        let mut stored = self.format.lock();
+        if *stored < version {
+            format_file::write(&self.core.config, version)?;
+            *stored = version;
+        }
+        Ok(())
     }
 
     /// Replays all shards in parallel. Calls `should_continue` after each shard and stops if it returns

@@ -193,8 +193,8 @@ fn rejects_locked_or_incompatible_directory() {
     node.store = None;
     let other = StoreConfig { window_ms: 60_000, ..node.config.clone() };
     assert!(matches!(Store::open(other, &|_| {}), Err(Error::Invalid(_))));
-    std::fs::write(node.config.dir.join("FORMAT"), "format=10\nwindow_ms=1800000\n").unwrap();
-    assert!(matches!(node.open(), Err(Error::NewerFormat { found: 10, supported: 9 })));
+    std::fs::write(node.config.dir.join("FORMAT"), "format=11\nwindow_ms=1800000\n").unwrap();
+    assert!(matches!(node.open(), Err(Error::NewerFormat { found: 11, supported: 10 })));
     std::fs::write(node.config.dir.join("FORMAT"), "format=3\nwindow_ms=1800000\n").unwrap();
     for error in [node.open().unwrap_err(), check(&node.config.dir, &|_| {}).unwrap_err()] {
         assert!(error.to_string().contains("the oldest supported format is 4"), "{error}");
@@ -204,6 +204,40 @@ fn rejects_locked_or_incompatible_directory() {
         assert!(matches!(node.open(), Err(Error::Corrupt(_))));
     }
     assert!(node.dir.path().exists());
+}
+
+#[test]
+fn directory_keeps_the_previous_format_until_it_is_raised() {
+    let mut node = TestNode::new();
+    node.store().store_epoch(ShardId(0), Epoch(1)).unwrap();
+    node.write(0, batch(vec![series("a", 1, &[(T0, 1.0)])]));
+    let path = node.config.dir.join("FORMAT");
+    let assert_format = |node: &TestNode, format: u32| {
+        assert_eq!(std::fs::read_to_string(&path).unwrap(), format!("format={format}\nwindow_ms=1800000\n"));
+        assert_eq!((node.store().format(), node.all_samples().len()), (format, 1));
+    };
+    assert_format(&node, PREVIOUS_FORMAT);
+
+    std::fs::write(&path, "format=4\nwindow_ms=1800000\n").unwrap();
+    node.reopen();
+    assert_format(&node, PREVIOUS_FORMAT);
+
+    // The temporary file cannot be created.
+    let blocker = node.config.dir.join("FORMAT.new");
+    std::fs::create_dir(&blocker).unwrap();
+    assert!(matches!(node.store().raise_format(CURRENT_FORMAT), Err(Error::Io(_))));
+    std::fs::remove_dir(&blocker).unwrap();
+    assert!(matches!(node.store().raise_format(CURRENT_FORMAT + 1), Err(Error::NewerFormat { .. })));
+    assert_format(&node, PREVIOUS_FORMAT);
+
+    node.store().raise_format(CURRENT_FORMAT).unwrap();
+    node.store().raise_format(PREVIOUS_FORMAT).unwrap();
+    assert_format(&node, CURRENT_FORMAT);
+
+    node.store = None;
+    assert_eq!(check(&node.config.dir, &|_| {}).unwrap().findings, []);
+    node.open().unwrap();
+    assert_format(&node, CURRENT_FORMAT);
 }
 
 #[test]

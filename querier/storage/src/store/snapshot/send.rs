@@ -13,7 +13,6 @@ use tricord_model::codec::Writer;
 use tricord_model::{Seq, ShardId};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::format::CURRENT_FORMAT;
 use crate::manifest::{ARCHIVE_CLASS, ManifestEntry, decode_manifest_entry, encode_manifest_entry};
 use crate::shard::Shard;
 use crate::shard::handle::ShardHandle;
@@ -248,11 +247,10 @@ impl Store {
         Ok(classes.map(|class| self.core.classes.name(class).unwrap_or_default().to_owned()).collect())
     }
 
-    /// Returns the storage format version and the window length in milliseconds. The receiver of a snapshot
-    /// must support both.
+    /// Returns the window length in milliseconds, which the receiver of a snapshot must share.
     #[must_use]
-    pub fn layout(&self) -> (u32, i64) {
-        (CURRENT_FORMAT, self.core.config.window_ms)
+    pub fn window_ms(&self) -> i64 {
+        self.core.config.window_ms
     }
 
     /// Returns the configured retention classes, except the default class.
