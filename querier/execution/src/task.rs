@@ -140,7 +140,7 @@ impl FragmentTask {
                 PreparedBody::TraceSearch(Box::new(trace::prepare_search(&fragment, &cancelled)?))
             }
             FragmentBody::TraceqlSeries(query) => {
-                let (_, window_ms) = store.layout();
+                let window_ms = store.window_ms();
                 PreparedBody::TraceMetric(Box::new(trace::MetricQuery::new(
                     query,
                     window_ms,
