@@ -19,7 +19,7 @@ use tricord_model::codec::Reader;
 use tricord_model::{
     Batch, BatchView, Epoch, Labels, MatchOp, Matcher, RetentionPolicy, Sample, SeriesBatch, ShardId, Tenant,
 };
-use tricord_storage::block::{floats, postings, times};
+use tricord_storage::codecs::{floats, postings, times};
 use tricord_storage::{FsyncMode, Store, StoreConfig, WalEntry};
 
 /// Timestamp of the first sample, aligned to a 30-minute window.

@@ -15,7 +15,7 @@ use std::path::Path;
 use tricord_model::codec::{Reader, Writer};
 use tricord_model::{Epoch, Seq, ShardId};
 
-use crate::block::{compress_block, decompress_block};
+use crate::codecs::{compress_block, decompress_block};
 use crate::keys::{self, GenerationId};
 use crate::manifest::{ColdObject, ManifestEntry, StoredManifest};
 use crate::signal::{RecordCounts, SIGNALS};

@@ -10,7 +10,7 @@ use tricord_model::codec::{CodecError, Reader, Writer};
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use crate::Error;
-use crate::block::{compress_block, decompress_block};
+use crate::codecs::{compress_block, decompress_block};
 
 /// The first byte of an uncompressed page.
 const RAW_PAGE: u8 = 0;

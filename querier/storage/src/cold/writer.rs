@@ -7,7 +7,7 @@ use super::ColdBucket;
 use super::object::{ObjectPath, append_checksum};
 use super::page::{PageDescriptor, PageLocation, build_filter, encode_page, section_len};
 use crate::Error;
-use crate::block::MAX_DECOMPRESSED_BYTES;
+use crate::codecs::MAX_DECOMPRESSED_BYTES;
 use crate::keys::{self, KeySection, KeyValue};
 use crate::manifest::{ColdObject, SEGMENT_BYTES};
 

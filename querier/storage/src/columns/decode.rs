@@ -12,7 +12,7 @@ use super::encode::SECTION_COUNT;
 use super::lazy_frame::LazyFrame;
 use super::timestamps::TimestampFormat;
 use crate::Error;
-use crate::block::integers::zigzag_decode;
+use crate::codecs::integers::zigzag_decode;
 
 /// Integers up to this value, such as span kinds and HTTP status codes, can be their own codes.
 const MAX_INTEGER_CODE: u64 = 1023;

@@ -33,7 +33,7 @@ use super::ascii::{UUID_LEN, is_uuid};
 use super::clock_field::ClockField;
 use super::frame_builder::{FrameBuilder, byte_width};
 use super::timestamps::TimestampFormat;
-use crate::block::integers::zigzag_encode;
+use crate::codecs::integers::zigzag_encode;
 
 pub(super) const CONSTANT: u8 = 0;
 pub(super) const STRINGS: u8 = 1;

@@ -14,7 +14,7 @@ use tricord_model::logs::frame::{self, EncodedFrame};
 use super::header::{BlockHeader, StreamSummary};
 use super::writer::BlockRow;
 use crate::Error;
-use crate::block::integers::{zigzag_decode, zigzag_encode};
+use crate::codecs::integers::{zigzag_decode, zigzag_encode};
 use crate::columns::byte_planes::BytePlanes;
 use crate::columns::check_version;
 use crate::columns::frame_builder::{Compression, FrameBuilder, byte_width};

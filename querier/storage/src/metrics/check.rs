@@ -7,7 +7,7 @@ use super::compact::source::{ExemplarCursor, SeriesMerger};
 use super::compact::tombstone_filter::{DeletedExemplars, TombstoneFilter};
 use super::flush::cmp_by_name;
 use crate::Error;
-use crate::block::postings;
+use crate::codecs::postings;
 use crate::generation::{CheckStats, StoredTenant};
 
 /// Numbers of series and samples that were verified.

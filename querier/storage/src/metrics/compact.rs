@@ -15,7 +15,7 @@ use super::downsampling::rules::encode_rules;
 use super::flush::{EXEMPLAR_BLOCK_BYTES, INDEX_VERSION, build_index, sort_exemplars};
 use super::values::ValueBlockBuilder;
 use crate::Error;
-use crate::block::compress_block;
+use crate::codecs::compress_block;
 use crate::generation::{CompactionInput, CompactionWriter};
 use crate::keys::{self, KeySection};
 use crate::manifest::ManifestEntry;

@@ -13,8 +13,8 @@ use super::scratch_file::ScratchFileReader;
 use super::table::MetricsTable;
 use super::values::ValueBlockBuilder;
 use crate::Error;
-use crate::block::times::{COLUMNS_PER_BLOCK, LONG_COLUMNS_PER_BLOCK, TimesBuilder};
-use crate::block::{compress_block, postings};
+use crate::codecs::times::{COLUMNS_PER_BLOCK, LONG_COLUMNS_PER_BLOCK, TimesBuilder};
+use crate::codecs::{compress_block, postings};
 use crate::generation::{FlushJob, FlushWriter};
 use crate::keys::{self, KeySection};
 

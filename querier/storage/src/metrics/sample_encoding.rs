@@ -15,9 +15,9 @@
 use tricord_model::codec::{CodecError, Reader, Writer};
 
 use super::chunks::{BitRow, ChunkPool, RowBytes};
-use crate::block::bits::{BitReader, PEEK_BITS, bit_width, mask};
-use crate::block::floats::POWERS_OF_TEN;
-use crate::block::integers::{zigzag_decode, zigzag_encode};
+use crate::codecs::bits::{BitReader, PEEK_BITS, bit_width, mask};
+use crate::codecs::floats::POWERS_OF_TEN;
+use crate::codecs::integers::{zigzag_decode, zigzag_encode};
 
 /// Encodes the samples of one series in arrival order. Timestamps are millisecond offsets and may be out of
 /// order.

@@ -1,7 +1,7 @@
 //! Value blocks. A block has a directory followed by the values of up to 64 series of one window, sorted by
 //! metric name and labels.
 //!
-//! Timestamps are stored separately, in the blocks of [`crate::block::times`]. Each series refers to its
+//! Timestamps are stored separately, in the blocks of [`crate::codecs::times`]. Each series refers to its
 //! timestamp column by number.
 
 mod dense;
@@ -15,7 +15,7 @@ use tricord_model::{FloatHistogram, SeriesPoints};
 
 use super::downsampling::encoding as downsampling;
 use crate::Error;
-use crate::block::{compress_block, compress_block_with_level, decompress_block, floats};
+use crate::codecs::{compress_block, compress_block_with_level, decompress_block, floats};
 use dense::{DenseBuilder, DenseColumns};
 
 /// The floats of a series are a single column.

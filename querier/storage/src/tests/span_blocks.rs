@@ -7,7 +7,7 @@ use super::compaction::{DAY_START_MS, LATER_MS};
 use super::error_spans::{read_error_spans, write_traces_with_errors};
 use super::sampling::{SHARD, named_span, sample, write};
 use super::*;
-use crate::block::compress_block;
+use crate::codecs::compress_block;
 use crate::keys::{self, GenerationId, KeySection};
 use crate::reader::traces::span_batches::TraceLocator;
 use crate::traces::block::may_have_verbatim_rows;

@@ -5,7 +5,7 @@ use std::collections::HashMap;
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 use crate::Error;
-use crate::block::times::{self, LONG_COLUMNS_PER_BLOCK};
+use crate::codecs::times::{self, LONG_COLUMNS_PER_BLOCK};
 
 /// Numbers a tenant's distinct timestamp columns in order of first use. The uncompressed columns may not fit
 /// in memory, so they are identified by a 128-bit hash with a per-process seed.

@@ -8,7 +8,7 @@ use tricord_model::downsampling::{DownsamplingInfo, DroppedSamples};
 use tricord_promql::downsampling::restrict_and_mark;
 
 use crate::Error;
-use crate::block::floats;
+use crate::codecs::floats;
 
 /// Appends `info`, which describes a series with the timestamps `t_ms`.
 pub(crate) fn encode(info: &DownsamplingInfo, t_ms: &[i64], out: &mut Vec<u8>) {

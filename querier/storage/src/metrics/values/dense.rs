@@ -11,8 +11,8 @@ use tricord_model::STALE_NAN;
 use tricord_model::codec::{Reader, Writer};
 
 use crate::Error;
-use crate::block::floats::{self, POWERS_OF_TEN};
-use crate::block::radix::{self, EncodedColumn};
+use crate::codecs::floats::{self, POWERS_OF_TEN};
+use crate::codecs::radix::{self, EncodedColumn};
 
 /// Dense encoding is not worthwhile for shorter series.
 const MIN_SAMPLES: usize = 32;

@@ -12,7 +12,7 @@ use tricord_model::{Matcher, ShardId};
 use super::DIRECT_SCAN_MAX_SERIES;
 use super::samples::{limit_to_usize, selectors_or_all};
 use crate::Error;
-use crate::block::postings;
+use crate::codecs::postings;
 use crate::generation::{CacheKeyKind, GenerationReader};
 use crate::manifest::ManifestEntry;
 use crate::reader::head_scan::HeadScan;

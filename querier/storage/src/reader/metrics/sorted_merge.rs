@@ -14,7 +14,7 @@ use roaring::RoaringBitmap;
 use tricord_model::{Labels, METRIC_NAME};
 
 use crate::Error;
-use crate::block::postings;
+use crate::codecs::postings;
 use crate::generation::{GenerationReader, StoredValue};
 use crate::metrics::flush::SERIES_PER_INDEX_BLOCK;
 

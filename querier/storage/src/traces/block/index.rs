@@ -17,7 +17,7 @@ use super::layout::{HeaderLayout, malformed_block, read_preamble};
 use super::write::{BlockSummary, PARENT_NONE, PARENT_NOT_IN_BLOCK};
 use super::{BoundaryFlags, SpanHeader};
 use crate::Error;
-use crate::block::integers::zigzag_decode;
+use crate::codecs::integers::zigzag_decode;
 
 /// The estimated memory usage of the column names and shapes.
 const COLUMN_LAYOUT_BYTES: usize = 2 << 10;

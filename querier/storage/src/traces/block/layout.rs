@@ -9,7 +9,7 @@ use tricord_model::logs::frame::{self, EncodedFrame};
 use super::write::{PARENT_NONE, PARENT_NOT_IN_BLOCK};
 use super::{BOUNDS_BYTES, BoundaryFlags, SAMPLED_VERSION, SpanContext, VERSION};
 use crate::Error;
-use crate::block::integers::zigzag_decode;
+use crate::codecs::integers::zigzag_decode;
 use crate::columns::byte_planes::BytePlanes;
 use crate::columns::metadata::MetadataLayout;
 

@@ -17,7 +17,7 @@ use super::{
     AttributeScope, BlockIndex, BlockPredicate, BoundaryFlags, ColumnCache, ColumnId, SpanContext, message,
 };
 use crate::Error;
-use crate::block::integers::zigzag_decode;
+use crate::codecs::integers::zigzag_decode;
 use crate::columns::metadata::{ColumnValue, MetadataBuffer, MetadataReader};
 
 /// Start times are decoded trace by trace if at most one in this many rows is wanted.

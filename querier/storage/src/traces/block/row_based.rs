@@ -9,7 +9,7 @@ use tricord_model::decode_spans;
 use super::write::{EncodedBlock, encode};
 use super::{BOUNDS_BYTES, BoundaryFlags};
 use crate::Error;
-use crate::block::decompress_block;
+use crate::codecs::decompress_block;
 
 const VERSION: u8 = 1;
 /// A row-based block has no flags, so both its first and its last trace may cross the boundary.

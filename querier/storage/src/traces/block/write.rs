@@ -40,7 +40,7 @@ use super::row_based::convert_row_based;
 use super::rows::{SpanRow, SpanRows};
 use super::{BoundaryFlags, SAMPLED_VERSION, SpanBlock, SpanContext, SpanHeader, VERSION, ZSTD_LEVEL};
 use crate::Error;
-use crate::block::integers::zigzag_encode;
+use crate::codecs::integers::zigzag_encode;
 use crate::columns::frame_builder::{Compression, FrameBuilder, byte_width};
 use crate::columns::metadata;
 
