@@ -12,7 +12,7 @@
 //!
 //! The modules form layers, and import nothing from a higher layer. From the bottom:
 //!
-//! 1. **Foundations**, which use no signal's code: the `codecs` and `columns`, the `wal`, the `keys` and
+//! 1. **Foundations**, which use no signal's code: the `codecs` and `event_columns`, the `wal`, the `keys` and
 //!    the `manifest`, the readers and writers of one `generation`, `cold` objects, `tombstone`s, `catalog`
 //!    records, in-memory `segments`, and the `ingest` interface.
 //! 2. **Signals**: `metrics`, `traces`, `logs` with `log_block`, and `profiles`. Each has its memtable, blocks,
@@ -26,12 +26,12 @@
 mod catalog;
 pub mod codecs;
 mod cold;
-pub mod columns;
 mod compactor;
 mod config;
 mod disk_space;
 mod durable;
 mod error;
+pub mod event_columns;
 mod expiry;
 mod fast_map;
 mod flusher;

@@ -9,10 +9,10 @@
 //! - [`MinuteCounts`]: row counts per minute and level, if there are far fewer counts than rows.
 //! - [`RowTimes`] and [`LineLengths`]: the timestamp and line length of each row.
 //! - The `texts` part: the log lines ([`LineReader`]) and structured metadata
-//!   ([`MetadataReader`](crate::columns::metadata::MetadataReader)), which are decoded separately and on
+//!   ([`MetadataReader`](crate::event_columns::metadata::MetadataReader)), which are decoded separately and on
 //!   demand.
 //!
-//! The values are encoded by [`crate::columns`]. This module does not depend on keys, windows or RocksDB.
+//! The values are encoded by [`crate::event_columns`]. This module does not depend on keys, windows or RocksDB.
 
 mod field_templates;
 mod fields;

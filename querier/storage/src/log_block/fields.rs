@@ -12,7 +12,7 @@ use tricord_logql::pipeline::fields::{
 use super::lines::LineReader;
 use super::token_selection::{TokenSelection, TokenSlot};
 use crate::Error;
-use crate::columns::ascii::is_word_byte;
+use crate::event_columns::ascii::is_word_byte;
 
 /// The maximum number of templates that a query caches across blocks. The cache is cleared when it is full.
 const MAX_CACHED_TEMPLATES: usize = 1 << 12;

@@ -28,7 +28,7 @@ use super::tokenizer::PLACEHOLDER;
 use super::whole_values;
 use super::writer::BlockRow;
 use crate::Error;
-use crate::columns::read_version;
+use crate::event_columns::read_version;
 
 const VERSION: u8 = 1;
 /// The version in which the n-grams of hex IDs set one bit.

@@ -18,8 +18,8 @@ use tricord_model::logs::frame;
 
 use super::writer::BlockRow;
 use crate::Error;
-use crate::columns::check_version;
-use crate::columns::frame_builder::{Compression, FrameBuilder};
+use crate::event_columns::check_version;
+use crate::event_columns::frame_builder::{Compression, FrameBuilder};
 
 const VERSION: u8 = 1;
 

@@ -6,7 +6,7 @@
 //!
 //! Layout: the version and a frame with the index of the last column, the number of templates (excluding
 //! template 0), each template's text with the column index of each placeholder, and each row's template ID
-//! (the width in bytes, then the byte planes). The six sections of [`columns`](crate::columns::encode)
+//! (the width in bytes, then the byte planes). The six sections of [`event_columns`](crate::event_columns::encode)
 //! follow, one frame each. The last column holds the verbatim lines. In version `2`, a placeholder may refer
 //! to a [metadata column](super::token_reader) instead.
 //!
@@ -26,12 +26,12 @@ use super::header::BlockHeader;
 use super::token_reader::TokenReader;
 use super::tokenizer::PLACEHOLDER;
 use crate::Error;
-use crate::columns::column_frame::{DecompressedColumns, LazyColumn, into_decompressed};
-use crate::columns::decode::ColumnReader;
-use crate::columns::lazy_frame::LazyFrame;
-use crate::columns::metadata::MetadataReader;
-use crate::columns::read_version;
-use crate::columns::row_index::RowIndex;
+use crate::event_columns::column_frame::{DecompressedColumns, LazyColumn, into_decompressed};
+use crate::event_columns::decode::ColumnReader;
+use crate::event_columns::lazy_frame::LazyFrame;
+use crate::event_columns::metadata::MetadataReader;
+use crate::event_columns::read_version;
+use crate::event_columns::row_index::RowIndex;
 pub(super) use write::write;
 
 /// The newest version, which only blocks with field templates have.

@@ -18,7 +18,7 @@ use tricord_model::logs::{DETECTED_LEVEL, LEVEL_NAMES};
 use super::header::{BlockHeader, read_single_frame};
 use super::writer::BlockRow;
 use crate::Error;
-use crate::columns::frame_builder::{Compression, FrameBuilder};
+use crate::event_columns::frame_builder::{Compression, FrameBuilder};
 
 const VERSION: u8 = 1;
 /// One minute in nanoseconds. A minute includes its end and excludes its start.

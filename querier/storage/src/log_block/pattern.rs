@@ -4,7 +4,7 @@
 use super::lines::LineReader;
 use super::tokenizer::{PLACEHOLDER, tokenize};
 use crate::Error;
-use crate::columns::ascii::is_word_byte;
+use crate::event_columns::ascii::is_word_byte;
 
 const WILDCARD: &str = "<_>";
 /// The number of leading tokens that are kept from a line that is too long for a template.

@@ -15,9 +15,9 @@ use super::header::{BlockHeader, StreamSummary};
 use super::writer::BlockRow;
 use crate::Error;
 use crate::codecs::integers::{zigzag_decode, zigzag_encode};
-use crate::columns::byte_planes::BytePlanes;
-use crate::columns::check_version;
-use crate::columns::frame_builder::{Compression, FrameBuilder, byte_width};
+use crate::event_columns::byte_planes::BytePlanes;
+use crate::event_columns::check_version;
+use crate::event_columns::frame_builder::{Compression, FrameBuilder, byte_width};
 
 const VERSION: u8 = 1;
 

@@ -5,7 +5,7 @@ use tricord_model::codec::Reader;
 
 use super::{BlockHeader, LineReader, RowTimes};
 use crate::Error;
-use crate::columns::metadata::{MetadataBuffer, MetadataReader};
+use crate::event_columns::metadata::{MetadataBuffer, MetadataReader};
 
 impl<'a> MetadataReader<'a> {
     /// Opens the metadata of the block with this header.

@@ -13,7 +13,7 @@ use tricord_logql::pipeline::{CompiledLineFilter, FilterLiterals};
 use super::lines::LineReader;
 use super::token_selection::{TokenSelection, TokenSlot};
 use crate::Error;
-use crate::columns::ascii::is_word_byte;
+use crate::event_columns::ascii::is_word_byte;
 use literal::{ColumnMatch, LiteralOccurrence, SearchLiteral};
 
 /// The number of words of a literal that are searched for separately.

@@ -14,7 +14,7 @@ use std::hash::BuildHasher;
 
 use super::tokenizer::{LineToken, PLACEHOLDER, ends_with_key_separator, tokenize};
 use super::writer::BlockRow;
-use crate::columns::ascii::is_word_byte;
+use crate::event_columns::ascii::is_word_byte;
 
 /// A template with fewer lines uses more space than it saves.
 const MIN_LINES_PER_TEMPLATE: usize = 4;

@@ -10,9 +10,9 @@
 use super::templates::TokenColumn;
 use super::writer::BlockRow;
 use crate::Error;
-use crate::columns::column_frame::LazyColumn;
-use crate::columns::decode::ColumnReader;
-use crate::columns::metadata::MetadataReader;
+use crate::event_columns::column_frame::LazyColumn;
+use crate::event_columns::decode::ColumnReader;
+use crate::event_columns::metadata::MetadataReader;
 
 /// Shorter tokens are too cheap to be worth opening the metadata for.
 const MIN_SHARED_TOKEN_BYTES: usize = 8;

@@ -6,8 +6,8 @@
 
 pub(super) use tricord_logql::pipeline::fields::PLACEHOLDER;
 
-use crate::columns::ascii::{BYTE_CLASSES, DIGIT, OTHER, UUID_DASHES, UUID_LEN, is_uuid};
-use crate::columns::timestamps;
+use crate::event_columns::ascii::{BYTE_CLASSES, DIGIT, OTHER, UUID_DASHES, UUID_LEN, is_uuid};
+use crate::event_columns::timestamps;
 
 /// A line with more tokens is unlikely to be a recurring message, so it gets no template.
 const MAX_TOKENS: usize = 250;

@@ -13,8 +13,8 @@ use super::field_templates::{BlockFields, extract_field_templates};
 use super::filter::FilterBuilder;
 use super::{EncodedLogBlock, LEVEL_LABEL, header, lines, minute_counts, row_times, templates};
 use crate::Error;
-use crate::columns::frame_builder::Compression;
-use crate::columns::metadata;
+use crate::event_columns::frame_builder::Compression;
+use crate::event_columns::metadata;
 
 /// A block is full when its log lines and metadata reach this size.
 pub(crate) const MAX_BLOCK_BYTES: usize = 1 << 20;

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use crate::columns::column_frame::DecompressedColumns;
+use crate::event_columns::column_frame::DecompressedColumns;
 use crate::generation::CacheWeight;
 use crate::log_block::{BlockHeader, MinuteCounts};
 

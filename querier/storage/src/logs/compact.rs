@@ -12,7 +12,7 @@ use super::disk::{is_numbered_by_window, is_sparse};
 use super::merge::{BlockMerger, is_small_block};
 use super::{LogDeleteFilter, ns_to_ms, retention};
 use crate::Error;
-use crate::columns::frame_builder::Compression;
+use crate::event_columns::frame_builder::Compression;
 use crate::generation::{CompactionInput, CompactionWriter, GenerationReader};
 use crate::keys::{self, BLOCKS_PER_WINDOW, KeySection};
 use crate::log_block::LogBlock;

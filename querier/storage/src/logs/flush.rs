@@ -10,7 +10,7 @@ use super::merge::BlockMerger;
 use super::segment::BufferedChunk;
 use super::table::LogTable;
 use crate::Error;
-use crate::columns::frame_builder::Compression;
+use crate::event_columns::frame_builder::Compression;
 use crate::generation::{FlushJob, FlushWriter};
 use crate::keys::{self, KeySection};
 use crate::log_block::EncodedLogBlock;

@@ -18,7 +18,7 @@ use super::LogDeleteFilter;
 use super::entry::ns_to_ms;
 use super::segment::BufferedChunk;
 use crate::Error;
-use crate::columns::frame_builder::Compression;
+use crate::event_columns::frame_builder::Compression;
 use crate::log_block::{
     BlockHeader, LogBlock, LogBlockWriter, MAX_BLOCK_BYTES, MAX_BLOCK_ROWS, StreamSummary, for_each_row,
 };

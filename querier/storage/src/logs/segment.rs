@@ -8,7 +8,7 @@ use tricord_model::logs::LogsChunk;
 use super::LogDeleteFilter;
 use super::merge::{BlockMerger, is_small_block};
 use crate::Error;
-use crate::columns::frame_builder::Compression;
+use crate::event_columns::frame_builder::Compression;
 use crate::log_block::{LogBlock, MAX_BLOCK_BYTES};
 use crate::segments::{self, DataSize, FULL_BUFFER_BYTES, Segment};
 

@@ -8,7 +8,7 @@ use tricord_profile::{Profile, ProfileHeader, ProfileId};
 use super::index::{PartitionIndex, VERSION, skip_version};
 use super::rows::RowColumns;
 use crate::Error;
-use crate::columns::ZSTD_LEVEL;
+use crate::event_columns::ZSTD_LEVEL;
 
 /// The uncompressed size at which a block is full. Reading one profile decodes the earlier ones in its block.
 const MAX_BLOCK_BYTES: usize = 128 << 10;

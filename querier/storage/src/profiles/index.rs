@@ -6,7 +6,7 @@ use tricord_model::codec::{Reader, Writer};
 use tricord_model::logs::frame;
 
 use crate::Error;
-use crate::columns::ZSTD_LEVEL;
+use crate::event_columns::ZSTD_LEVEL;
 
 /// The first byte of every stored value of a partition.
 pub(super) const VERSION: u8 = 1;

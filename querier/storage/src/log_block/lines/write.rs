@@ -1,10 +1,10 @@
 //! Encodes the templates and token columns of a block's lines.
 
 use super::FIELDS_VERSION;
-use crate::columns::column_frame::ColumnFrameWriter;
-use crate::columns::encode::ColumnEncoder;
-use crate::columns::frame_builder::{Compression, FrameBuilder, byte_width};
-use crate::columns::timestamps;
+use crate::event_columns::column_frame::ColumnFrameWriter;
+use crate::event_columns::encode::ColumnEncoder;
+use crate::event_columns::frame_builder::{Compression, FrameBuilder, byte_width};
+use crate::event_columns::timestamps;
 use crate::log_block::filter::FilterBuilder;
 use crate::log_block::templates::{BlockTemplates, TokenColumn};
 use crate::log_block::token_reader::find_equal_metadata;

@@ -6,7 +6,7 @@ use memchr::memmem::{self, Finder};
 use tricord_logql::pipeline::fields::{LiteralMasks, PLACEHOLDER, advance_through_token};
 
 use crate::Error;
-use crate::columns::decode::ColumnContent;
+use crate::event_columns::decode::ColumnContent;
 use crate::log_block::lines::LineReader;
 
 /// Larger columns are not scanned. They are assumed to contain every byte that a token can contain.

@@ -6,7 +6,7 @@
 
 use super::{LogBlockWriter, MAX_BLOCK_BYTES, MAX_BLOCK_ROWS, RowOffsets};
 use crate::Error;
-use crate::columns::frame_builder::Compression;
+use crate::event_columns::frame_builder::Compression;
 use crate::log_block::{EncodedLogBlock, service_name};
 
 /// A block of this size is large enough to be worth a separate read, so it ends with its service or slice.

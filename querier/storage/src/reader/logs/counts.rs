@@ -7,7 +7,7 @@ use std::ops::Range;
 use tricord_model::{Labels, LogRow};
 
 use super::select::SelectedBlock;
-use crate::columns::metadata::{MetadataBuffer, MetadataReader};
+use crate::event_columns::metadata::{MetadataBuffer, MetadataReader};
 use crate::log_block::{LineLengths, RowTimes, StreamSummary};
 use crate::logs::{LogsQuery, LogsVisitor, RecordInfo, StreamCounts};
 use crate::{Error, StoreReader};

@@ -3,7 +3,7 @@
 use tricord_model::{Labels, LogRow};
 
 use super::select::SelectedBlock;
-use crate::columns::metadata::MetadataPairs;
+use crate::event_columns::metadata::MetadataPairs;
 use crate::log_block::{MINUTE_NS, MinuteCount, MinuteCounts, service_name};
 use crate::logs::{LogsQuery, LogsVisitor, RecordInfo, RecordRun};
 use crate::{Error, StoreReader};

@@ -9,7 +9,7 @@ use tricord_model::logs::PATTERN_LABEL;
 use tricord_model::{Labels, LogRow};
 
 use super::select::{BlockLocation, SelectedBlock};
-use crate::columns::metadata::{MetadataBuffer, MetadataPairs, MetadataReader, NameSet};
+use crate::event_columns::metadata::{MetadataBuffer, MetadataPairs, MetadataReader, NameSet};
 use crate::generation::CacheKeyKind;
 use crate::log_block::{
     BlockMatcher, FieldPairs, FieldReader, LineLengths, LineReader, MatchResult, PatternCache, RowTimes,

@@ -7,7 +7,7 @@ use super::column_id::ColumnId;
 use super::layout::malformed_block;
 use super::message::column::{BOOL, CODE, FLOAT, INT, KIND, MESSAGE, NAME, OTHER, STATE, TEXT};
 use crate::Error;
-use crate::columns::metadata::MetadataLayout;
+use crate::event_columns::metadata::MetadataLayout;
 
 /// The names and shapes of a block's string columns. All queries on the block share it.
 pub(super) struct ColumnDirectory {

@@ -19,7 +19,7 @@ use super::dictionary::{CellValue, DictionaryBuilder, SpanColumn};
 use super::message::{column, decode_hex};
 use super::{SpanBlock, SpanContext, SpanHeader, TraceRun};
 use crate::Error;
-use crate::columns::decode::ColumnReader;
+use crate::event_columns::decode::ColumnReader;
 use crate::generation::{CacheKeyKind, CacheWeight, ReadCache};
 
 /// Decoding the columns of a smaller block costs little more than a cache lookup.

@@ -10,8 +10,8 @@ use super::write::{PARENT_NONE, PARENT_NOT_IN_BLOCK};
 use super::{BOUNDS_BYTES, BoundaryFlags, SAMPLED_VERSION, SpanContext, VERSION};
 use crate::Error;
 use crate::codecs::integers::zigzag_decode;
-use crate::columns::byte_planes::BytePlanes;
-use crate::columns::metadata::MetadataLayout;
+use crate::event_columns::byte_planes::BytePlanes;
+use crate::event_columns::metadata::MetadataLayout;
 
 pub(super) fn malformed_block() -> Error {
     Error::corrupt("malformed span block")

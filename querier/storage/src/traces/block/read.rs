@@ -18,7 +18,7 @@ use super::{
 };
 use crate::Error;
 use crate::codecs::integers::zigzag_decode;
-use crate::columns::metadata::{ColumnValue, MetadataBuffer, MetadataReader};
+use crate::event_columns::metadata::{ColumnValue, MetadataBuffer, MetadataReader};
 
 /// Start times are decoded trace by trace if at most one in this many rows is wanted.
 const SPARSE_ROWS_DIVISOR: usize = 32;

@@ -14,7 +14,7 @@ use super::message::{self, ColumnName, DecomposedSpan, HEADER_BYTES, PAIR_OVERHE
 use super::write::BlockRows;
 use super::{BoundaryFlags, SpanBlock, SpanContext, SpanHeader};
 use crate::Error;
-use crate::columns::metadata::ColumnValue;
+use crate::event_columns::metadata::ColumnValue;
 
 /// The OTLP status code for errors.
 const STATUS_CODE_ERROR: u64 = 2;

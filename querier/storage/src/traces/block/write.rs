@@ -19,7 +19,7 @@
 //! 3. Contexts: each resource and scope with their schema URLs.
 //! 4. Remainders, the fields that are not in columns: their lengths, then their bytes.
 //!
-//! The string columns come last, in the layout of [`metadata`](crate::columns::metadata).
+//! The string columns come last, in the layout of [`metadata`](crate::event_columns::metadata).
 //!
 //! A block in memory has an empty context frame, because its index refers to the shared contexts.
 //!
@@ -41,8 +41,8 @@ use super::rows::{SpanRow, SpanRows};
 use super::{BoundaryFlags, SAMPLED_VERSION, SpanBlock, SpanContext, SpanHeader, VERSION, ZSTD_LEVEL};
 use crate::Error;
 use crate::codecs::integers::zigzag_encode;
-use crate::columns::frame_builder::{Compression, FrameBuilder, byte_width};
-use crate::columns::metadata;
+use crate::event_columns::frame_builder::{Compression, FrameBuilder, byte_width};
+use crate::event_columns::metadata;
 
 /// The columns of a smaller block in memory are not compressed, because zstd has a fixed cost for each.
 const MIN_COMPRESSED_BYTES: usize = 256 << 10;

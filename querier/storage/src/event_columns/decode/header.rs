@@ -9,13 +9,13 @@ use super::{
     UPPER_HEX_DIGITS, corrupt,
 };
 use crate::Error;
-use crate::columns::byte_planes::BytePlanes;
-use crate::columns::clock_field::ClockField;
-use crate::columns::encode::{
+use crate::event_columns::byte_planes::BytePlanes;
+use crate::event_columns::clock_field::ClockField;
+use crate::event_columns::encode::{
     AFFIX_FLAG, CLOCK_FIELDS, CONSTANT, DICTIONARY, INTEGERS, LOWER_HEX, MAX_DIGITS, STRINGS, TIMESTAMPS,
     UPPER_HEX, UUIDS,
 };
-use crate::columns::timestamps::TimestampFormat;
+use crate::event_columns::timestamps::TimestampFormat;
 
 /// The offset of the next column in each section.
 #[derive(Default)]
