@@ -15,7 +15,7 @@ use std::sync::{Arc, LazyLock};
 use tricord_model::{CounterResetHint, FloatHistogram, Sample, SampleValue, is_stale};
 use tricord_series::histogram::checked_sum;
 
-use super::column::histogram_bytes;
+use super::column_view::histogram_bytes;
 use super::intervals::{CountedIntervals, DeltaInterval, IntervalStatus};
 
 /// Number of samples that repeat the old total when an idle series resumes. Together with the new sample,

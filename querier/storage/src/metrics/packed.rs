@@ -6,7 +6,7 @@ use std::sync::Arc;
 use tricord_model::codec::{CodecError, Reader, Writer};
 
 use super::chunks::{self, ChunkPool};
-use super::column::NonFloatData;
+use super::column_view::NonFloatData;
 use super::sample_encoding::{EncodedSamples, SampleEncoder};
 
 /// Same size as a page of the chunk pool. The allocator can then reuse the pages that one shard freed for the
@@ -214,7 +214,7 @@ impl PackedColumns {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metrics::column::SeriesColumn;
+    use crate::metrics::column_view::SeriesColumn;
 
     #[test]
     fn reads_columns_of_any_length_across_pages() {

@@ -6,9 +6,9 @@ use roaring::RoaringBitmap;
 use tricord_model::codec::{Reader, Writer};
 use tricord_model::{Exemplar, Sample};
 
-use super::columns::MemtableColumns;
 use super::registry::SeriesRegistry;
 use super::scratch_file::ScratchFileReader;
+use super::series_columns::MemtableColumns;
 use crate::Error;
 use crate::catalog::{CatalogBuilder, RecordId};
 

@@ -8,7 +8,7 @@ use super::Shard;
 use super::memtable::HeadWindow;
 use crate::Error;
 use crate::disk_space::has_disk_space;
-use crate::metrics::columns::MemtableColumns;
+use crate::metrics::series_columns::MemtableColumns;
 
 /// The maximum number of scratch files per shard: one each for the current window, the previous window and a
 /// window that is being flushed. A backfill opens many more memtables, but they are flushed within minutes.

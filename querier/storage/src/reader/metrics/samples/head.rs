@@ -6,7 +6,7 @@ use tricord_model::{Matcher, SeriesPoints};
 use super::collector::SampleCollector;
 use crate::Error;
 use crate::manifest::ManifestEntry;
-use crate::metrics::column::SeriesColumn;
+use crate::metrics::column_view::SeriesColumn;
 use crate::metrics::merge::SampleMerger;
 use crate::metrics::registry::HeadSeries;
 use crate::metrics::scratch_file::ScratchFileReader;

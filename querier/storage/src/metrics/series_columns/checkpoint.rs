@@ -10,7 +10,7 @@ use super::MemtableColumns;
 use crate::Error;
 use crate::catalog::RecordId;
 use crate::metrics::chunks::ChunkPool;
-use crate::metrics::column::NonFloatData;
+use crate::metrics::column_view::NonFloatData;
 use crate::metrics::packed::PackedColumns;
 use crate::metrics::sample_encoding::SampleEncoder;
 use crate::metrics::scratch_file::SpillIndex;

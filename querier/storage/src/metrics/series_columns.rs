@@ -13,7 +13,7 @@ use hashbrown::HashTable;
 use tricord_model::{Exemplar, Sample, SampleValue};
 
 use super::chunks::{ChunkPool, RowBytes};
-use super::column::{NonFloatData, SeriesColumn};
+use super::column_view::{NonFloatData, SeriesColumn};
 use super::packed::PackedColumns;
 use super::paged_vec::PagedVec;
 use super::registry::hash_id;

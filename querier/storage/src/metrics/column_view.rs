@@ -336,7 +336,7 @@ impl SeriesColumn<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::metrics::columns::MemtableColumns;
+    use crate::metrics::series_columns::MemtableColumns;
 
     /// Creates one empty column, for series 0 at slot 0.
     fn empty_columns() -> MemtableColumns {
