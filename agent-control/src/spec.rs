@@ -3,6 +3,7 @@
 use tricord_api::types::agents::{AgentIdentity, AgentSelector, PolicySpec};
 use tricord_engine::Error;
 use tricord_model::HumanDuration;
+use tricord_model::text::decode_text;
 
 /// Maximum size of a policy's JSON definition.
 pub const MAX_POLICY_BYTES: usize = 128 << 10;
@@ -18,8 +19,8 @@ fn invalid_policy(reason: impl std::fmt::Display) -> Error {
 /// # Errors
 /// [`Error::BadData`] with the reason.
 pub fn parse_policy(json: &[u8]) -> Result<PolicySpec, Error> {
-    let json = json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json);
-    let spec: PolicySpec = serde_json::from_slice(json).map_err(invalid_policy)?;
+    let json = decode_text(json).map_err(invalid_policy)?;
+    let spec: PolicySpec = serde_json::from_str(&json).map_err(invalid_policy)?;
     validate_policy(&spec)?;
     Ok(spec)
 }

@@ -11,6 +11,7 @@ use clap::{Args, ValueEnum};
 use tricord_api::client::{MissingData, error_message, header_warnings};
 use tricord_api::routes::sql;
 use tricord_api::types::sql::{SqlBindings, SqlParams};
+use tricord_model::text::decode_text;
 
 use self::destination::Destination;
 use crate::ServerConfig;
@@ -103,10 +104,9 @@ impl SqlArguments {
             _ => tricord_file_io::read_to_end_limited(std::io::stdin(), MAX_FILE_BYTES)
                 .context("cannot read the query from stdin")?,
         };
-        let (query, warning) = tricord_correlation::tags::decode_text(&bytes)
-            .map_err(|_| anyhow!("the query is not valid text; save it as UTF-8"))?;
-        warning.iter().for_each(|warning| tracing::warn!("{warning}"));
-        Ok(query)
+        let query = decode_text(&bytes).context("cannot read the query")?;
+        // Some Windows programs end a text file with Ctrl-Z, and a line comment ends only at a line feed.
+        Ok(query.trim_end_matches('\u{1a}').replace("\r\n", "\n").replace('\r', "\n"))
     }
 }
 

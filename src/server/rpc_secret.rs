@@ -19,6 +19,7 @@ use tricord_auth::{
     hash_secret,
 };
 use tricord_metadata_client::lazy_channel;
+use tricord_model::text::decode_text;
 use tricord_wire::{has_rpc_secret, set_rpc_secret};
 
 use crate::config::Settings;
@@ -102,8 +103,8 @@ pub(crate) fn read_or_create(path: &Path) -> Result<String> {
 
 fn read(path: &Path) -> Result<String> {
     let bytes = tricord_file_io::read_limited(path, MAX_FILE_BYTES).context("RPC secret")?;
-    let text = String::from_utf8_lossy(&bytes);
-    let secret = text.trim_start_matches('\u{feff}').trim();
+    let text = decode_text(&bytes).with_context(|| format!("RPC secret in {}", path.display()))?;
+    let secret = text.trim();
 
     ensure!(
         secret.len() >= MIN_SECRET_CHARS && secret.bytes().all(|byte| byte.is_ascii_graphic()),

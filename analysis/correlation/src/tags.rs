@@ -31,7 +31,6 @@ pub use columns::export_header;
 pub use csv_format::is_formula;
 use dates::DAY_MS;
 pub use dates::DateOptions;
-pub use text::decode as decode_text;
 
 /// Maximum size of an uploaded file.
 pub const MAX_UPLOAD_BYTES: usize = 16 << 20;
@@ -110,7 +109,8 @@ pub async fn upload_cells(
     store_table(session, table, warnings, precondition).await
 }
 
-/// Creates or replaces a table from a CSV, JSON or JSON lines file.
+/// Creates or replaces a table from a CSV, JSON or JSON lines file. `charset` is the encoding that the client
+/// declared.
 ///
 /// # Errors
 /// [`Error::BadData`] if the file is invalid or ambiguous, exceeds a limit, or has a tag of another table.
@@ -119,6 +119,7 @@ pub async fn upload_table(
     session: &CorrelationSession<'_>,
     name: &str,
     body: Bytes,
+    charset: Option<String>,
     dates: DateOptions,
     precondition: &Precondition,
 ) -> Result<TagTableSummary, Error> {
@@ -127,7 +128,8 @@ pub async fn upload_table(
     let name = name.to_owned();
     // The closure owns the reservation, because parsing continues if the request is canceled.
     let (parsed, _memory) =
-        tricord_runtime::blocking(move || (parse_table(&name, &body, &dates), memory)).await;
+        tricord_runtime::blocking(move || (parse_table(&name, &body, charset.as_deref(), &dates), memory))
+            .await;
     let (table, warnings) = parsed.map_err(Error::BadData)?;
     store_table(session, table, warnings, precondition).await
 }
@@ -229,7 +231,8 @@ pub async fn delete_table(
 /// Fuzzing entry point. Parses an upload, and checks that the table survives an export in both formats.
 #[doc(hidden)]
 pub fn fuzz_tag_table(input: &[u8]) {
-    let parse = |body: &[u8]| parse_table("table", body, &DateOptions::default()).map(|(table, _)| table);
+    let parse =
+        |body: &[u8]| parse_table("table", body, None, &DateOptions::default()).map(|(table, _)| table);
     if let Ok(table) = parse(input) {
         for exported in [csv_format::write_csv(&table), json_format::write_json(&table)] {
             assert_eq!(exported.and_then(|body| parse(&body)).as_ref(), Ok(&table));
@@ -266,9 +269,14 @@ fn estimate_parse_bytes(body: &[u8]) -> u64 {
 }
 
 /// Parses a file in either format, and returns the table and the warnings.
-fn parse_table(name: &str, body: &[u8], dates: &DateOptions) -> Result<(TagTable, Vec<String>), String> {
+fn parse_table(
+    name: &str,
+    body: &[u8],
+    charset: Option<&str>,
+    dates: &DateOptions,
+) -> Result<(TagTable, Vec<String>), String> {
     let mut warnings = UploadWarnings::default();
-    let (content, encoding_warning) = text::decode(body).map_err(|error| error.to_string())?;
+    let content = text::decode(body, charset)?;
     let sheet = match json_format::is_json(&content) {
         true => json_format::read_json(&content)?,
         false => csv_format::read_csv(&content, &mut warnings)
@@ -276,7 +284,7 @@ fn parse_table(name: &str, body: &[u8], dates: &DateOptions) -> Result<(TagTable
     };
     let unit = sheet.unit;
     let table = builder::build_table(name, sheet, dates, &mut warnings)?;
-    Ok((table, warnings.into_messages(unit).into_iter().chain(encoding_warning).collect()))
+    Ok((table, warnings.into_messages(unit)))
 }
 
 /// Checks that `table` can be stored next to the tenant's other tables.

@@ -52,6 +52,12 @@ impl FormEncoding {
     }
 }
 
+/// Returns the `charset` attribute of `Content-Type`.
+pub(super) fn declared_charset(headers: &HeaderMap) -> Option<String> {
+    let (_, attributes) = headers.get(header::CONTENT_TYPE)?.to_str().ok()?.split_once(';')?;
+    header_attribute(attributes, "charset")
+}
+
 /// Returns the value of an attribute in a header value such as `a=b; c="d"`.
 fn header_attribute(text: &str, attribute_name: &str) -> Option<String> {
     let mut rest = text;

@@ -8,6 +8,7 @@ use std::path::Path;
 
 use anyhow::{Context, Result};
 use tricord_file_io::read_to_end_limited;
+use tricord_model::text::decode_text;
 
 const MAX_FILE_BYTES: u64 = 1 << 20;
 /// The size limit for recording and alerting rule files, their test files and scrape configurations.
@@ -18,9 +19,9 @@ pub fn read(path: &Path) -> Result<Vec<u8>> {
     Ok(read_to_end_limited(File::open(path)?, MAX_FILE_BYTES)?)
 }
 
-/// Reads a small YAML file in UTF-8 or UTF-16.
+/// Reads a small text file in UTF-8, or in UTF-16 with a byte order mark.
 pub fn read_text(path: &Path) -> Result<String> {
-    Ok(tricord_yaml::decode(&read(path)?)?)
+    Ok(decode_text(&read(path)?)?.into_owned())
 }
 
 /// Reads a file of up to 16 MiB without decoding it.
@@ -36,5 +37,5 @@ pub fn read_rule_file(path: &Path) -> Result<String> {
 
 /// Like [`read_rule_file`], but from any reader.
 pub fn read_rule_text(reader: impl Read) -> Result<String> {
-    Ok(tricord_yaml::decode(&read_to_end_limited(reader, MAX_LARGE_FILE_BYTES)?)?)
+    Ok(decode_text(&read_to_end_limited(reader, MAX_LARGE_FILE_BYTES)?)?.into_owned())
 }

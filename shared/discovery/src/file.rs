@@ -10,6 +10,7 @@ use std::time::{Duration, SystemTime};
 
 use serde::Deserialize;
 use tricord_model::HumanDuration;
+use tricord_model::text::decode_text;
 use tricord_relabel::LabelSet;
 use tricord_runtime::blocking;
 
@@ -76,7 +77,7 @@ fn expand_pattern(pattern: &Path) -> Vec<PathBuf> {
 /// Reads the targets of a file, using blocking I/O.
 fn read_targets(path: &Path) -> Result<Vec<Arc<LabelSet>>, String> {
     let bytes = tricord_file_io::read_limited(path, MAX_FILE_BYTES).map_err(|error| error.to_string())?;
-    let text = tricord_yaml::decode(&bytes).map_err(|error| format!("{}: {error}", path.display()))?;
+    let text = decode_text(&bytes).map_err(|error| format!("{}: {error}", path.display()))?;
 
     let is_json = path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("json"));
     let groups: Result<Option<Vec<Option<TargetGroup>>>, String> = match is_json {

@@ -1,9 +1,11 @@
-//! Formats strings, floats, durations and label names in PromQL syntax, and truncates text.
+//! Formats strings, floats, durations and label names in PromQL syntax, and decodes and truncates text.
 
+mod encoding;
 mod go;
 
 use std::fmt::Write as _;
 
+pub use encoding::{InvalidText, decode_text, decode_text_as};
 use go::non_finite_name;
 pub use go::{float_g, float_g2, quote_string};
 

@@ -5,7 +5,7 @@ use super::*;
 const OWNERS: &str = "service,team,valid_from\ncart,Büro,2026-11-01\nweb,front,\n";
 
 fn parse(body: impl AsRef<[u8]>) -> Result<(TagTable, Vec<String>), String> {
-    parse_table("owners", body.as_ref(), &DateOptions::default())
+    parse_table("owners", body.as_ref(), None, &DateOptions::default())
 }
 
 #[test]
@@ -15,8 +15,7 @@ fn spreadsheet_variants_give_the_same_table() {
     let tabs = OWNERS.replace(',', "\t");
     let mut variants: Vec<Vec<u8>> = vec![
         format!("\u{feff}{tabs}").encode_utf16().flat_map(u16::to_le_bytes).collect(),
-        tabs.encode_utf16().flat_map(u16::to_be_bytes).collect(),
-        OWNERS.chars().map(|c| c as u8).collect(),
+        format!("\u{feff}{tabs}").encode_utf16().flat_map(u16::to_be_bytes).collect(),
     ];
     let texts = [
         format!("\u{feff}{}", OWNERS.replace(',', ";").replace('\n', "\r\n")),
@@ -36,6 +35,21 @@ fn spreadsheet_variants_give_the_same_table() {
     for variant in variants {
         let table = parse(&variant).map(|(table, _)| table);
         assert_eq!(table.as_ref(), Ok(&expected), "{}", String::from_utf8_lossy(&variant));
+    }
+}
+
+#[test]
+fn other_encodings_must_be_declared() {
+    let windows_1252: Vec<u8> = OWNERS.chars().map(|c| c as u8).collect();
+    let utf16: Vec<u8> = OWNERS.encode_utf16().flat_map(u16::to_be_bytes).collect();
+    for (body, charset, cause) in [
+        (windows_1252, "windows-1252", "line 2 is not valid UTF-8"),
+        (utf16, "UTF-16BE", "line 1 contains a zero byte"),
+    ] {
+        assert_eq!(parse_table("owners", &body, Some(charset), &DateOptions::default()), parse(OWNERS));
+
+        let error = parse(&body).unwrap_err();
+        assert!(error.starts_with(cause) && error.contains("charset="), "{error}");
     }
 }
 

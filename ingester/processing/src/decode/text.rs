@@ -352,11 +352,16 @@ mod tests {
             assert_eq!((decoded.batch.series.len(), decoded.rejected.samples), (2, 0), "{decoded:?}");
             assert_eq!(decoded.batch.series[0].labels.get("room"), Some("küche"));
         }
-        // UTF-16 without a byte order mark, truncated UTF-16 and UTF-32 are rejected.
+        // UTF-16 without a byte order mark and UTF-32 are rejected.
         let utf32_le: Vec<u8> = text.chars().flat_map(|c| u32::from(c).to_le_bytes()).collect();
-        for bytes in [&utf16_le[2..], &utf16_be[2..], &utf16_le[..9], &utf32_le] {
+        for bytes in [&utf16_le[2..], &utf16_be[2..], &utf32_le] {
             assert!(decode_bytes(bytes).is_err_and(|error| error.to_string().contains("UTF-8")));
         }
+        // A value that ends in half a character is not stored as 21.
+        let truncated: Vec<u8> =
+            "\u{feff}pans 5\noven 210".encode_utf16().flat_map(u16::to_le_bytes).collect();
+        let decoded = decode_bytes(&truncated[..truncated.len() - 1]).unwrap();
+        assert_eq!((decoded.batch.series.len(), decoded.rejected.samples), (1, 1));
     }
 
     #[test]

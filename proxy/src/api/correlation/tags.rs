@@ -11,6 +11,7 @@ use tricord_engine::Error;
 use tricord_engine::resources::QueryResources;
 
 use super::request::{reply, start_session};
+use crate::api::form::declared_charset;
 use crate::api::reply::JsonReply;
 use crate::api::response::ApiResponse;
 use crate::api::sql::read_parquet;
@@ -58,7 +59,8 @@ pub(super) async fn put_table(
     params: TagUploadParams,
     body: Body,
 ) -> ApiResult<TagTableSummary> {
-    let ApiCall { proxy, context, name, .. } = call;
+    let ApiCall { proxy, context, name, headers, .. } = call;
+    let charset = declared_charset(&headers);
     let dates = DateOptions::from_parameters(&params.date_order, &params.timezone)?;
 
     let upload = async {
@@ -79,7 +81,7 @@ pub(super) async fn put_table(
             let (cells, _memory) = read_parquet(&proxy, file).await?;
             tags::upload_cells(&session, &name, cells, dates, &context.precondition).await?
         } else {
-            tags::upload_table(&session, &name, file, dates, &context.precondition).await?
+            tags::upload_table(&session, &name, file, charset, dates, &context.precondition).await?
         };
         reply(&summary, session, &context)
     };

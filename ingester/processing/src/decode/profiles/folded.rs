@@ -5,13 +5,15 @@
 //! lines and `# ` comments are accepted. An invalid line fails the upload, because the other lines alone would
 //! show wrong proportions.
 
+use std::borrow::Cow;
+
+use tricord_model::text::decode_text;
 use tricord_profile::{Frame, ProfileType};
 
 use super::params::UploadParams;
 use super::{DecodedProfile, ProfileLimits};
-use crate::decode::DecodeBudget;
 use crate::decode::labels::truncate_for_message;
-use crate::decode::text::file_encoding::{to_utf8, trim_line};
+use crate::decode::text::file_encoding::trim_line;
 use crate::error::Error;
 
 /// Decodes folded stacks as a profile of `profile_type`. If `has_counts` is false, each line is one sample.
@@ -28,9 +30,9 @@ pub fn decode(
     limits: ProfileLimits,
 ) -> Result<DecodedProfile, Error> {
     limits.check_size(body.len())?;
-    let bytes = to_utf8(body, &mut DecodeBudget::new(limits.max_bytes.saturating_mul(2)))?;
+    let text = read_text(body)?;
     // DOS tools end a file with Ctrl+Z.
-    let text = validate_text(&bytes)?.trim_end_matches('\u{1a}');
+    let text = text.trim_end_matches('\u{1a}');
     if has_counts && has_stripped_newlines(text) {
         return Err(Error::Invalid(
             "body is a single line with several counts, so its newlines may have been stripped; with curl, \
@@ -73,16 +75,16 @@ pub fn decode(
     Ok(profile)
 }
 
-fn validate_text(bytes: &[u8]) -> Result<&str, Error> {
+fn read_text(body: &[u8]) -> Result<Cow<'_, str>, Error> {
+    let text = decode_text(body);
+
+    let bytes = text.as_ref().map_or(body, |text| text.as_bytes());
     if bytes.iter().take(256).any(|byte| *byte < b'\t') {
         return Err(Error::Invalid(
-            "body is binary, not folded stacks; set format=pprof or format=jfr".to_owned(),
+            "body is binary, not folded stacks in UTF-8; set format=pprof or format=jfr".to_owned(),
         ));
     }
-    std::str::from_utf8(bytes).map_err(|error| {
-        let line = memchr::memchr_iter(b'\n', &bytes[..error.valid_up_to()]).count() + 1;
-        Error::Invalid(format!("line {line} is not valid UTF-8; save the file as UTF-8"))
-    })
+    text.map_err(|error| Error::Invalid(error.to_string()))
 }
 
 /// Returns whether `text` is a single line in which a count is directly followed by the first frame again.

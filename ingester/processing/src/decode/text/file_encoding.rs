@@ -3,43 +3,31 @@
 
 use std::borrow::Cow;
 
+use encoding_rs::{Encoding, UTF_8};
+
 use super::super::DecodeBudget;
 use crate::error::Error;
 
 const NOT_UTF8_MESSAGE: &str = "body is not UTF-8 and has no UTF-16 byte order mark; save it as UTF-8";
 
-/// Returns the input as UTF-8 without a byte order mark. Converts UTF-16 if it has a byte order mark.
+/// Removes a byte order mark, and converts UTF-16 to UTF-8. Unlike `tricord_model::text::decode_text`, it does
+/// not validate the text, because an invalid line must not fail the other lines of an exposition.
 ///
 /// # Errors
-/// [`Error::Invalid`] for truncated UTF-16, or if zero bytes at the start indicate another encoding.
-/// [`Error::TooLarge`] if the budget is exhausted.
-pub(crate) fn to_utf8<'a>(bytes: &'a [u8], budget: &mut DecodeBudget) -> Result<Cow<'a, [u8]>, Error> {
-    match bytes {
-        [0xef, 0xbb, 0xbf, rest @ ..] => Ok(Cow::Borrowed(rest)),
-        [0xff, 0xfe, 0, 0, ..] | [0, _, ..] => Err(Error::Invalid(NOT_UTF8_MESSAGE.to_owned())),
-        [0xff, 0xfe, rest @ ..] => decode_utf16(rest, u16::from_le_bytes, budget),
-        [0xfe, 0xff, rest @ ..] => decode_utf16(rest, u16::from_be_bytes, budget),
-        [_, 0, ..] => Err(Error::Invalid(NOT_UTF8_MESSAGE.to_owned())),
-        _ => Ok(Cow::Borrowed(bytes)),
+/// [`Error::Invalid`] if the text starts with zero bytes, [`Error::TooLarge`] if the budget is exhausted.
+pub(super) fn to_utf8<'a>(bytes: &'a [u8], budget: &mut DecodeBudget) -> Result<Cow<'a, [u8]>, Error> {
+    let (encoding, mark_bytes) = Encoding::for_bom(bytes).unwrap_or((UTF_8, 0));
+    let mut text = Cow::Borrowed(&bytes[mark_bytes..]);
+    if encoding != UTF_8 {
+        // Two bytes of UTF-16 become at most three bytes of UTF-8.
+        budget.charge(bytes.len() / 2 * 3)?;
+        text = Cow::Owned(encoding.decode(bytes).0.into_owned().into_bytes());
     }
-}
 
-fn decode_utf16<'a>(
-    bytes: &[u8],
-    to_code_unit: fn([u8; 2]) -> u16,
-    budget: &mut DecodeBudget,
-) -> Result<Cow<'a, [u8]>, Error> {
-    // Two bytes of UTF-16 become at most three bytes of UTF-8.
-    budget.charge(bytes.len() / 2 * 3)?;
-    let (units, rest) = bytes.as_chunks::<2>();
-    if !rest.is_empty() {
-        return Err(Error::Invalid(
-            "body has a UTF-16 byte order mark but an odd number of bytes; save it as UTF-8".to_owned(),
-        ));
+    if text.iter().take(2).any(|byte| *byte == 0) {
+        return Err(Error::Invalid(NOT_UTF8_MESSAGE.to_owned()));
     }
-    let chars = char::decode_utf16(units.iter().map(|pair| to_code_unit(*pair)));
-    let text: String = chars.map(|c| c.unwrap_or(char::REPLACEMENT_CHARACTER)).collect();
-    Ok(Cow::Owned(text.into_bytes()))
+    Ok(text)
 }
 
 /// Trims Unicode whitespace and byte order marks. A line can start with a byte order mark if files were
