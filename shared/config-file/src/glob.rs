@@ -1,10 +1,6 @@
 //! Expands file name patterns with `*`, `?` and `[…]`, each matching within one path component.
-//!
-//! The `glob` crate is incompatible with released behavior. It drops a leading `./` from results, which would
-//! rename rule group namespaces. It negates with `[!…]` instead of Prometheus' `[^…]`, and treats `**` as
-//! recursive or invalid.
 
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result};
 
@@ -14,52 +10,19 @@ pub const WILDCARDS: [char; 3] = ['*', '?', '['];
 /// Returns the paths that match `pattern`, sorted. A pattern without wildcards matches itself if the path
 /// exists.
 pub fn expand(pattern: &Path) -> Result<Vec<PathBuf>> {
-    let mut paths = vec![PathBuf::new()];
-    for component in pattern.components() {
-        let name = component.as_os_str().to_string_lossy();
-        if !matches!(component, Component::Normal(_)) || !name.contains(WILDCARDS) {
-            paths.iter_mut().for_each(|path| path.push(component));
-            continue;
-        }
-        let regex = tricord_model::compile_anchored(&to_regex(&name)).context("invalid glob pattern")?;
-        let mut next = Vec::new();
-        for dir in paths {
-            let search_dir = if dir.as_os_str().is_empty() { Path::new(".") } else { &dir };
-            // As in shells, an unreadable directory has no matches.
-            let Ok(entries) = std::fs::read_dir(search_dir) else { continue };
-            for entry in entries.flatten() {
-                let name = entry.file_name();
-                if name.to_str().is_some_and(|name| regex.is_match(name)) {
-                    next.push(dir.join(name));
-                }
-            }
-        }
-        next.sort();
-        paths = next;
-    }
-    paths.retain(|path| path.exists());
-    Ok(paths)
-}
+    let pattern: PathBuf = pattern.components().collect();
 
-fn to_regex(name: &str) -> String {
-    let mut regex = String::new();
-    let mut is_in_class = false;
-    for c in name.chars() {
-        match c {
-            '[' if !is_in_class => is_in_class = true,
-            ']' if is_in_class => is_in_class = false,
-            '*' if !is_in_class => regex.push('.'),
-            '?' if !is_in_class => {
-                regex.push('.');
-                continue;
-            }
-            '-' | '^' if is_in_class => {}
-            c if c.is_ascii_punctuation() && c != '_' => regex.push('\\'),
-            _ => {}
-        }
-        regex.push(c);
+    // Prometheus negates a class with `^` instead of `!`, and has no recursive `**`.
+    let mut text = pattern.to_str().context("the path is not valid UTF-8")?.replace("[^", "[!");
+    while text.contains("**") {
+        text = text.replace("**", "*");
     }
-    regex
+    let matches = ::glob::glob(&text).context("invalid glob pattern")?;
+
+    // The library drops a leading `./`, which is part of the namespace of a rule file.
+    let prefix = Path::new(if pattern.starts_with(".") { "." } else { "" });
+    // As in shells, an unreadable directory has no matches.
+    Ok(matches.flatten().map(|path| prefix.join(path)).filter(|path| path.exists()).collect())
 }
 
 #[cfg(test)]
@@ -83,6 +46,23 @@ mod tests {
         assert_eq!(matches("a[^1].yaml"), ["a2.yaml"]);
         assert_eq!(matches("**.yml"), ["b.yml"]);
         assert_eq!(matches("b.yml"), ["b.yml"]);
+        assert_eq!(matches("**/*.yaml"), ["sub/c.yaml"]);
+        assert_eq!(matches("sub/../b.*"), ["sub/../b.yml"]);
         assert_eq!(matches("b_yml"), Vec::<String>::new());
+        assert!(expand(&dir.path().join("a[1.yaml")).is_err());
+    }
+
+    #[test]
+    fn relative_paths_keep_their_prefix() {
+        // Cargo runs tests in the directory of the crate.
+        for (pattern, expected) in [
+            ("./*.toml", "./Cargo.toml"),
+            ("*.toml", "Cargo.toml"),
+            (".//src/./gl?b.rs", "./src/glob.rs"),
+            ("./Cargo.toml", "./Cargo.toml"),
+        ] {
+            let paths = expand(Path::new(pattern)).unwrap();
+            assert_eq!(paths.iter().map(|path| path.to_str().unwrap()).collect::<Vec<_>>(), [expected]);
+        }
     }
 }
