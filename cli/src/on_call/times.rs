@@ -4,7 +4,7 @@ use anyhow::{Context, Result, ensure};
 use clap::Args;
 use jiff::civil::{DateTime, Time};
 use jiff::tz::TimeZone;
-use jiff::{SignedDuration, Span, Timestamp, Zoned};
+use jiff::{SignedDuration, Span, Timestamp, ZonedDateTime};
 use tricord_model::HumanDuration;
 use tricord_model::text::format_duration;
 use tricord_model::time_units::DAY_MS;
@@ -43,9 +43,13 @@ impl PeriodOptions {
 
     /// Returns the period. Local times are in the zone of `now`. Without `default_duration`, either `--end` or
     /// `--for` is required.
-    pub(super) fn resolve(&self, now: &Zoned, default_duration: Option<HumanDuration>) -> Result<Period> {
+    pub(super) fn resolve(
+        &self,
+        now: &ZonedDateTime,
+        default_duration: Option<HumanDuration>,
+    ) -> Result<Period> {
         let start = match &self.start {
-            Some(text) => parse_time("--start", text, now)?.to_zoned(now.time_zone().clone()),
+            Some(text) => parse_time("--start", text, now)?.to_zoned_datetime(now.time_zone().clone()),
             None => now.clone(),
         };
         let end = match &self.end {
@@ -64,13 +68,13 @@ impl PeriodOptions {
 }
 
 /// Returns the current time in `zone`, in whole seconds.
-pub(super) fn now_in(zone: TimeZone) -> Zoned {
-    Timestamp::from_second(Timestamp::now().as_second()).unwrap_or_default().to_zoned(zone)
+pub(super) fn now_in(zone: TimeZone) -> ZonedDateTime {
+    Timestamp::from_second(Timestamp::now().as_second()).unwrap_or_default().to_zoned_datetime(zone)
 }
 
 /// Parses the value of `flag`: RFC 3339, Unix seconds, or a local time in the zone of `reference`. A time
 /// without a date is on the date of `reference`.
-pub(super) fn parse_time(flag: &str, text: &str, reference: &Zoned) -> Result<Timestamp> {
+pub(super) fn parse_time(flag: &str, text: &str, reference: &ZonedDateTime) -> Result<Timestamp> {
     let absolute = query::parse_time(text).ok().filter(|_| text.len() >= MIN_UNIX_SECONDS_DIGITS);
     let local = || {
         let time = parse_time_of_day(text).map(|time| reference.date().to_datetime(time));
@@ -86,7 +90,7 @@ fn parse_time_of_day(text: &str) -> Option<Time> {
 }
 
 /// Parses `--end`. A time without a date is its first occurrence after `start`.
-fn parse_end(text: &str, start: &Zoned) -> Result<Timestamp> {
+fn parse_end(text: &str, start: &ZonedDateTime) -> Result<Timestamp> {
     let end = parse_time("--end", text, start)?;
     if parse_time_of_day(text).is_some() && end <= start.timestamp() {
         return parse_time("--end", text, &start.tomorrow()?);
@@ -95,7 +99,7 @@ fn parse_end(text: &str, start: &Zoned) -> Result<Timestamp> {
 }
 
 /// Adds whole days in calendar time, so that a period that starts at a handover also ends at one.
-fn add_duration(start: &Zoned, duration: HumanDuration) -> Option<Timestamp> {
+fn add_duration(start: &ZonedDateTime, duration: HumanDuration) -> Option<Timestamp> {
     let duration_ms = duration.as_millis().cast_signed();
     let end = match duration_ms % DAY_MS {
         0 => start.checked_add(Span::new().try_days(duration_ms / DAY_MS).ok()?),
@@ -116,7 +120,7 @@ pub(super) fn format_utc(time: &str) -> String {
 
 /// Formats a time of a response as `Mon 2026-01-05 09:00 CET`. An empty time stays empty.
 pub(super) fn format_local(time: &str, zone: &TimeZone) -> String {
-    let local = read_time(time).map(|time| time.to_zoned(zone.clone()));
+    let local = read_time(time).map(|time| time.to_zoned_datetime(zone.clone()));
     local.map(|local| local.strftime("%a %Y-%m-%d %H:%M %Z").to_string()).unwrap_or_default()
 }
 
@@ -151,7 +155,7 @@ mod tests {
             end: end.map(str::to_owned),
             duration: duration.map(|text| text.parse().unwrap()),
         };
-        let now: Zoned = "2026-03-28T12:00[Europe/Berlin]".parse().unwrap();
+        let now: ZonedDateTime = "2026-03-28T12:00[Europe/Berlin]".parse().unwrap();
         let Period { start, end } = options.resolve(&now, None)?;
         Ok(format!("{} to {}", start.strftime("%d %H:%M"), end.strftime("%d %H:%M")))
     }

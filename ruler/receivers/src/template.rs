@@ -20,7 +20,7 @@ mod tests;
 
 use std::cell::OnceCell;
 
-use jiff::{Timestamp, Zoned};
+use jiff::{Timestamp, ZonedDateTime};
 use tricord_template::value::Value;
 use tricord_template::{ParsedTemplate, TemplateSet, execute_with};
 
@@ -69,7 +69,7 @@ impl Templates {
     /// Returns a renderer for the fields of one notification.
     #[must_use]
     pub(crate) fn renderer<'a>(&'a self, notification: &'a Notification) -> TemplateRenderer<'a> {
-        let now = Timestamp::now().to_zoned(LOCAL_ZONE.clone());
+        let now = Timestamp::now().to_zoned_datetime(LOCAL_ZONE.clone());
         TemplateRenderer { templates: self, notification, data: OnceCell::new(), now }
     }
 }
@@ -81,7 +81,7 @@ pub(crate) struct TemplateRenderer<'a> {
     notification: &'a Notification,
     data: OnceCell<Value<'static>>,
     /// The current time in the local zone.
-    now: Zoned,
+    now: ZonedDateTime,
 }
 
 impl TemplateRenderer<'_> {

@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 
-use jiff::Zoned;
+use jiff::ZonedDateTime;
 use regex_automata::meta::Regex;
 use tricord_model::compile_search;
 use tricord_template::budget::TemplateLimits;
@@ -23,14 +23,14 @@ pub(super) type Function = TemplateFunction<AlertmanagerDialect>;
 /// The state of one rendering.
 pub(super) struct RenderContext {
     /// The current time in the local zone.
-    pub(super) now: Zoned,
+    pub(super) now: ZonedDateTime,
     pub(super) shadows: ShadowTable,
     escaping: Escaping,
     escaper: RefCell<OutputEscaper>,
 }
 
 impl RenderContext {
-    pub(super) fn new(escaping: Escaping, now: Zoned) -> Self {
+    pub(super) fn new(escaping: Escaping, now: ZonedDateTime) -> Self {
         let escaper = RefCell::new(OutputEscaper::new(escaping));
         Self { now, shadows: ShadowTable::default(), escaping, escaper }
     }
