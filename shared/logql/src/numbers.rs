@@ -1,17 +1,7 @@
 //! Parses numbers, durations and byte sizes in label values, with the syntax of Go's standard library and
 //! `go-humanize`.
 
-/// Duration units and their length. Days and weeks are only valid in query text, not in label values.
-const DURATION_UNITS_NS: [(&str, u64); 8] = [
-    ("ns", 1),
-    ("us", 1_000),
-    ("µs", 1_000),
-    ("μs", 1_000),
-    ("ms", 1_000_000),
-    ("s", 1_000_000_000),
-    ("m", 60_000_000_000),
-    ("h", 3_600_000_000_000),
-];
+use tricord_model::duration::parse_go_duration_ns;
 
 const SIZE_PREFIXES: &[u8] = b"kmgtpe";
 
@@ -34,65 +24,7 @@ fn parse_float_error(text: &str, reason: &str) -> String {
 /// # Errors
 /// Returns Go's error message if `text` is not a valid duration.
 pub fn parse_duration(text: &str) -> Result<i64, String> {
-    let invalid = || format!("time: invalid duration {}", quote_ascii(text));
-    let negative = text.starts_with('-');
-    let mut rest = text.strip_prefix(['-', '+']).unwrap_or(text);
-    if rest == "0" {
-        return Ok(0);
-    }
-    if rest.is_empty() {
-        return Err(invalid());
-    }
-    let mut total = 0i128;
-    while !rest.is_empty() {
-        let (integer, after) = split_digits(rest);
-        let (fraction_digits, after) = after.strip_prefix('.').map_or(("", after), split_digits);
-        if integer.is_empty() && fraction_digits.is_empty() {
-            return Err(invalid());
-        }
-        let unit = &after[..after.find(|c: char| c == '.' || c.is_ascii_digit()).unwrap_or(after.len())];
-        if unit.is_empty() {
-            return Err(format!("time: missing unit in duration {}", quote_ascii(text)));
-        }
-        let Some((_, ns)) = DURATION_UNITS_NS.iter().find(|(name, _)| *name == unit) else {
-            return Err(format!(
-                "time: unknown unit {} in duration {}",
-                quote_ascii(unit),
-                quote_ascii(text)
-            ));
-        };
-        // Further digits are below one nanosecond in every unit.
-        let fraction_digits = &fraction_digits[..fraction_digits.len().min(18)];
-        let integer: i128 = if integer.is_empty() { 0 } else { integer.parse().map_err(|_| invalid())? };
-        let fraction: i128 =
-            if fraction_digits.is_empty() { 0 } else { fraction_digits.parse().map_err(|_| invalid())? };
-        let ns = i128::from(*ns);
-        let integer = integer.checked_mul(ns).ok_or_else(invalid)?;
-        total = total
-            .checked_add(integer + fraction * ns / 10i128.pow(fraction_digits.len() as u32))
-            .filter(|total| *total <= i128::from(i64::MAX))
-            .ok_or_else(invalid)?;
-        rest = &after[unit.len()..];
-    }
-    let total = i64::try_from(total).map_err(|_| invalid())?;
-    Ok(if negative { -total } else { total })
-}
-
-/// Quotes a string as Go does in duration errors, with control and non-ASCII bytes escaped.
-fn quote_ascii(text: &str) -> String {
-    let mut out = String::from('"');
-    for byte in text.bytes() {
-        match byte {
-            b'"' | b'\\' => out.extend(['\\', char::from(byte)]),
-            b' '..0x80 => out.push(char::from(byte)),
-            _ => out.push_str(&format!("\\x{byte:02x}")),
-        }
-    }
-    out + "\""
-}
-
-fn split_digits(text: &str) -> (&str, &str) {
-    text.split_at(text.bytes().take_while(u8::is_ascii_digit).count())
+    parse_go_duration_ns(text).map_err(|error| error.to_string())
 }
 
 /// Parses a size such as `1.5MB` or `10 KiB` into bytes.
@@ -131,23 +63,6 @@ fn unit_multiplier(unit: &str) -> Option<f64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn parses_durations() {
-        let valid = [("1s", 1_000_000_000), ("-2s", -2_000_000_000), ("0", 0), ("1h30m", 5_400_000_000_000)];
-        for (text, ns) in valid {
-            assert_eq!(parse_duration(text), Ok(ns), "{text}");
-        }
-        assert_eq!(parse_duration("1.5s"), Ok(1_500_000_000));
-        assert_eq!(parse_duration("+.5µs"), Ok(500));
-        assert_eq!(parse_duration("1d").unwrap_err(), "time: unknown unit \"d\" in duration \"1d\"");
-        assert_eq!(parse_duration("90").unwrap_err(), "time: missing unit in duration \"90\"");
-        for text in
-            ["", "fast", "-", ".s", "1s ", "99999999999h", "9999999999999999999999999999999999999999h"]
-        {
-            assert!(parse_duration(text).is_err(), "{text}");
-        }
-    }
 
     #[test]
     fn parses_byte_sizes() {

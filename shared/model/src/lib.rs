@@ -20,6 +20,7 @@ pub mod codec;
 mod credentials;
 mod deletion;
 pub mod downsampling;
+pub mod duration;
 pub mod duration_buckets;
 mod error;
 mod histogram;
@@ -60,6 +61,7 @@ pub use batch::{
 };
 pub use credentials::{Permission, SignInRequirement, TokenCredential, TokenCredentials};
 pub use deletion::{DeletionSpec, DeletionTarget, RecordedDeletion};
+pub use duration::parse_duration_ms;
 pub use error::ConfigError;
 pub use histogram::{BucketSpan, CUSTOM_BUCKETS_SCHEMA, CounterResetHint, FloatHistogram, HistogramError};
 pub use ids::{Epoch, NodeId, Seq, ShardId, Tenant, TenantError};
@@ -105,8 +107,5 @@ pub use tag_mapping::{
     workload_key,
 };
 pub use threshold::SamplingThreshold;
-pub use units::{
-    ByteSize, DurationError, HumanDuration, SizeError, deserialize_scalar, format_timestamp,
-    parse_duration_ms,
-};
+pub use units::{ByteSize, DurationError, HumanDuration, SizeError, deserialize_scalar, format_timestamp};
 pub use wire_labels::{leading_labels, parse_wire_labels};

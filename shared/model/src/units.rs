@@ -11,16 +11,8 @@ use schemars::{JsonSchema, Schema, SchemaGenerator, json_schema};
 use serde::de::{Deserializer, Visitor};
 use serde::{Deserialize, Serialize, Serializer};
 
-/// Duration units with their lengths in milliseconds, longest first.
-const DURATION_UNITS: [(&str, u64); 7] = [
-    ("y", 365 * 86_400_000),
-    ("w", 7 * 86_400_000),
-    ("d", 86_400_000),
-    ("h", 3_600_000),
-    ("m", 60_000),
-    ("s", 1_000),
-    ("ms", 1),
-];
+use crate::duration::{PROMETHEUS_UNITS, parse_duration_ms};
+
 /// Size units with their sizes in bytes, largest first.
 const SIZE_UNITS: [(&str, u64); 5] =
     [("TiB", 1 << 40), ("GiB", 1 << 30), ("MiB", 1 << 20), ("KiB", 1 << 10), ("B", 1)];
@@ -92,31 +84,11 @@ impl FromStr for HumanDuration {
     }
 }
 
-/// Parses a duration such as `1d2h3m4s5ms` into milliseconds. Units must be in descending order and must not
-/// repeat.
-#[must_use]
-pub fn parse_duration_ms(text: &str) -> Option<u64> {
-    let (mut rest, mut units, mut sum) = (text, &DURATION_UNITS[..], 0_u64);
-    if text.is_empty() {
-        return None;
-    }
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit())?;
-        let end =
-            rest[digits..].find(|c: char| c.is_ascii_digit()).map_or(rest.len(), |index| digits + index);
-        let (number, unit) = (rest[..digits].parse::<u64>().ok()?, &rest[digits..end]);
-        let index = units.iter().position(|(name, _)| *name == unit)?;
-        sum = sum.checked_add(number.checked_mul(units[index].1)?)?;
-        (rest, units) = (&rest[end..], &units[index + 1..]);
-    }
-    Some(sum)
-}
-
 /// Formats a single number with the longest unit, up to days, that divides the duration evenly: `30d`, `90m`,
 /// `1250ms`.
 impl Display for HumanDuration {
     fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
-        let display_units = DURATION_UNITS.iter().filter(|(name, _)| !matches!(*name, "y" | "w"));
+        let display_units = PROMETHEUS_UNITS.iter().filter(|(name, _)| !matches!(*name, "y" | "w"));
         let unit = display_units.into_iter().find(|(_, ms)| self.ms > 0 && self.ms.is_multiple_of(*ms));
         let (name, ms) = unit.unwrap_or(&("s", 1_000));
         write!(out, "{}{name}", self.ms / ms)

@@ -107,33 +107,11 @@ pub enum ScriptCommand {
 
 /// Parses a duration such as `1h30m` into milliseconds.
 pub(super) fn parse_duration_ms(text: &str) -> Result<i64, String> {
-    let invalid = || format!("not a valid duration: {text:?}");
-    let (negative, mut rest) = match text.strip_prefix('-') {
-        Some(rest) => (true, rest),
-        None => (false, text.strip_prefix('+').unwrap_or(text)),
-    };
-    if rest == "0" {
-        return Ok(0);
-    }
-    let mut total = 0i64;
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit()).ok_or_else(invalid)?;
-        let number: i64 = rest[..digits].parse().map_err(|_| invalid())?;
-        rest = &rest[digits..];
-        let units = [
-            ("ms", 1),
-            ("s", 1000),
-            ("m", 60_000),
-            ("h", 3_600_000),
-            ("d", 86_400_000),
-            ("w", 604_800_000),
-            ("y", 31_536_000_000),
-        ];
-        let (unit, ms) = units.iter().find(|(unit, _)| rest.starts_with(unit)).ok_or_else(invalid)?;
-        total = total.checked_add(number.checked_mul(*ms).ok_or_else(invalid)?).ok_or_else(invalid)?;
-        rest = &rest[unit.len()..];
-    }
-    if text.is_empty() { Err(invalid()) } else { Ok(if negative { -total } else { total }) }
+    let unsigned = text.strip_prefix(['-', '+']).unwrap_or(text);
+    let ms = if unsigned == "0" { Some(0) } else { tricord_model::parse_duration_ms(unsigned) };
+    let ms =
+        ms.and_then(|ms| i64::try_from(ms).ok()).ok_or_else(|| format!("not a valid duration: {text:?}"))?;
+    Ok(if text.starts_with('-') { -ms } else { ms })
 }
 
 /// Parses a script.

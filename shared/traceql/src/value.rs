@@ -6,6 +6,7 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 
 use tricord_model::codec::{CodecError, Reader, Writer};
+pub use tricord_model::duration::parse_traceql_duration_ns as parse_duration_literal;
 
 use crate::operator::Op;
 
@@ -396,34 +397,6 @@ pub fn format_duration(nanos: i64) -> String {
             }
         }
     }
-}
-
-/// Parses a duration such as `1h30m`, `1.5s` or `100µs` into nanoseconds.
-#[must_use]
-pub fn parse_duration_literal(text: &str) -> Option<i64> {
-    const UNITS: [(&str, f64); 10] = [
-        ("ns", 1.0),
-        ("us", 1e3),
-        ("µs", 1e3),
-        ("μs", 1e3),
-        ("ms", 1e6),
-        ("s", 1e9),
-        ("m", 60e9),
-        ("h", 3600e9),
-        ("d", 86_400e9),
-        ("w", 604_800e9),
-    ];
-    let (mut rest, mut sum) = (text, 0.0);
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit() && c != '.')?;
-        let number: f64 = rest[..digits].parse().ok()?;
-        rest = &rest[digits..];
-        let end = rest.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(rest.len());
-        let (_, unit) = UNITS.iter().find(|(name, _)| *name == &rest[..end])?;
-        sum += number * unit;
-        rest = &rest[end..];
-    }
-    (!text.is_empty() && sum < 9.2e18).then(|| sum.round() as i64)
 }
 
 #[cfg(test)]

@@ -1,29 +1,9 @@
 //! Scans and converts number, duration, byte size and string literals.
 
+use tricord_model::duration::{parse_go_duration_ns, parse_prometheus_duration_ms};
+use tricord_model::time_units::NANOS_PER_MS;
+
 use crate::print::quoted as quote;
-
-/// The units of Go durations and their length.
-const GO_UNITS_NS: [(&str, u128); 8] = [
-    ("ns", 1),
-    ("us", 1000),
-    ("µs", 1000),
-    ("μs", 1000),
-    ("ms", 1_000_000),
-    ("s", 1_000_000_000),
-    ("m", 60_000_000_000),
-    ("h", 3_600_000_000_000),
-];
-
-/// The units of range durations and their length, in the descending order in which they must appear.
-const RANGE_UNITS_NS: [(&str, u128); 7] = [
-    ("y", 365 * 86_400_000_000_000),
-    ("w", 7 * 86_400_000_000_000),
-    ("d", 86_400_000_000_000),
-    ("h", 3_600_000_000_000),
-    ("m", 60_000_000_000),
-    ("s", 1_000_000_000),
-    ("ms", 1_000_000),
-];
 
 /// Returns the length of the Go number literal at the start of `text`.
 pub(super) fn number_len(text: &str) -> Result<usize, String> {
@@ -128,11 +108,12 @@ fn parse_hex_float(text: &str) -> Option<f64> {
 pub(super) fn scan_duration(text: &str, number_end: usize) -> Option<(i64, usize)> {
     let is_unit_char = |c: char| c.is_numeric() || ".nuµmshdwy".contains(c);
     let len = number_end + text[number_end..].find(|c| !is_unit_char(c)).unwrap_or(text.len() - number_end);
-    if len == number_end {
+    let text = &text[..len];
+    // Without a unit, even 0 is a number.
+    if !text.ends_with(char::is_alphabetic) {
         return None;
     }
-    let text = &text[..len];
-    parse_go_duration(text).or_else(|| parse_range_duration(text).ok()).map(|duration| (duration, len))
+    parse_go_duration_ns(text).or_else(|_| parse_range_duration(text)).ok().map(|duration| (duration, len))
 }
 
 /// Scans a byte size at the start of `text`, whose leading number ends at `number_end`. Returns the bytes and
@@ -174,56 +155,9 @@ fn scale_decimal(number: &str, unit: u128) -> Option<u128> {
     parse_digits(integer)?.checked_mul(unit)?.checked_add(scaled_fraction)
 }
 
-/// Parses a Go duration, such as `-1h30m` or `1.5s`.
-fn parse_go_duration(text: &str) -> Option<i64> {
-    let (negative, mut rest) = text.strip_prefix('-').map_or((false, text), |rest| (true, rest));
-    let mut total = 0u128;
-    if rest.is_empty() {
-        return None;
-    }
-    while !rest.is_empty() {
-        let (number, after) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit() && c != '.')?);
-        let unit_len = after.find(|c: char| c.is_ascii_digit() || c == '.').unwrap_or(after.len());
-        let (unit, after) = after.split_at(unit_len);
-        let (_, unit_ns) = GO_UNITS_NS.iter().find(|(name, _)| *name == unit)?;
-        total = total.checked_add(scale_decimal(number, *unit_ns)?)?;
-        rest = after;
-    }
-    let total = i128::try_from(total).ok()?;
-    i64::try_from(if negative { -total } else { total }).ok()
-}
-
-/// Parses a range duration. The numbers must be integers, and each unit may appear once.
+/// Parses a range duration into nanoseconds. The numbers must be integers, and each unit may appear once.
 pub(super) fn parse_range_duration(text: &str) -> Result<i64, String> {
-    if text == "0" {
-        return Ok(0);
-    }
-    if text.is_empty() {
-        return Err("empty duration string".to_owned());
-    }
-    let invalid = || format!("not a valid duration string: {}", quote(text));
-    let mut rest = text;
-    let mut total = 0u128;
-    let mut min_unit_index = 0;
-    while !rest.is_empty() {
-        let (count, after) = rest.split_at(rest.find(|c: char| !c.is_ascii_digit()).ok_or_else(invalid)?);
-        if count.is_empty() {
-            return Err(invalid());
-        }
-        let (unit, after) = after.split_at(after.find(|c: char| c.is_ascii_digit()).unwrap_or(after.len()));
-        let unit_index = RANGE_UNITS_NS
-            .iter()
-            .position(|(name, _)| *name == unit)
-            .ok_or_else(|| format!("unknown unit {} in duration {}", quote(unit), quote(text)))?;
-        if unit_index < min_unit_index {
-            return Err(invalid());
-        }
-        min_unit_index = unit_index + 1;
-        let count: u64 = count.parse().map_err(|_| invalid())?;
-        total += u128::from(count) * RANGE_UNITS_NS[unit_index].1;
-        rest = after;
-    }
-    i64::try_from(total).map_err(|_| "duration out of range".to_owned())
+    parse_prometheus_duration_ms(text).map(|ms| ms * NANOS_PER_MS).map_err(|error| error.to_string())
 }
 
 /// Scans a string in backticks at the start of `text`. Returns its value and the length of the literal.

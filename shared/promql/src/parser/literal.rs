@@ -1,5 +1,6 @@
 //! Converts number, duration and string literals to their values.
 
+use tricord_model::duration::parse_prometheus_duration_ms;
 use tricord_model::text::quote;
 
 use super::{ParseResult, Parser};
@@ -12,8 +13,7 @@ impl Parser<'_> {
         let token = self.bump();
         let text = self.text(token.pos);
         let duration = token.kind == TokenKind::Duration;
-        let value =
-            if duration { parse_duration_ms(text).map(|ms| ms as f64 / 1000.0) } else { parse_number(text) };
+        let value = if duration { parse_seconds(text) } else { parse_number(text) };
         match value {
             Ok(value) => Ok((NumberLiteral { value, duration }, token.pos)),
             Err(message) => Err(self.error(token.pos, message)),
@@ -75,47 +75,9 @@ fn underscores_separate_digits(text: &str) -> bool {
     })
 }
 
-/// Parses a duration such as `1h30m` into milliseconds.
-fn parse_duration_ms(text: &str) -> Result<u64, String> {
-    const DAY_MS: u64 = 86_400_000;
-    let units = [
-        ("y", 365 * DAY_MS),
-        ("w", 7 * DAY_MS),
-        ("d", DAY_MS),
-        ("h", 3_600_000),
-        ("m", 60_000),
-        ("s", 1000),
-        ("ms", 1),
-    ];
-    let invalid = || format!("not a valid duration string: {}", quote(text));
-    let mut rest = text;
-    let mut total = 0u64;
-    let mut min_unit_index = 0;
-    while !rest.is_empty() {
-        let digits = rest.bytes().take_while(u8::is_ascii_digit).count();
-        let letters = rest[digits..].bytes().take_while(u8::is_ascii_alphabetic).count();
-        let unit = &rest[digits..digits + letters];
-        if digits > 0 && units.iter().all(|(name, _)| *name != unit) {
-            return Err(format!("unknown unit {} in duration {}", quote(unit), quote(text)));
-        }
-        // Each unit may appear once, in descending order.
-        let unit_index = units
-            .iter()
-            .position(|(name, _)| *name == unit)
-            .filter(|unit_index| *unit_index >= min_unit_index);
-        let (Some(unit_index), true) = (unit_index, digits > 0) else { return Err(invalid()) };
-        let (_, unit_ms) = units[unit_index];
-        let count: Option<u64> = rest[..digits].parse().ok();
-        total = count
-            .and_then(|count| count.checked_mul(unit_ms))
-            .and_then(|ms| total.checked_add(ms))
-            // Prometheus stores durations as signed 64-bit nanoseconds.
-            .filter(|ms| *ms <= i64::MAX as u64 / 1_000_000)
-            .ok_or_else(|| "duration out of range".to_owned())?;
-        min_unit_index = unit_index + 1;
-        rest = &rest[digits + letters..];
-    }
-    Ok(total)
+/// Parses a duration such as `1h30m` into seconds.
+fn parse_seconds(text: &str) -> Result<f64, String> {
+    parse_prometheus_duration_ms(text).map(|ms| ms as f64 / 1000.0).map_err(|error| error.to_string())
 }
 
 /// Removes the quotes from a string literal and resolves its escapes, which the lexer has already validated.

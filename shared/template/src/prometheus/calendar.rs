@@ -2,9 +2,11 @@
 
 use std::rc::Rc;
 
+use tricord_model::duration::parse_prometheus_duration_ms;
+use tricord_model::time_units::NANOS_PER_MS;
+
 use super::Function;
 use crate::dialect::ParameterType;
-use crate::escape::quote;
 use crate::library::humanize::to_float;
 use crate::library::time::{from_seconds, to_int64};
 use crate::text::to_str_lossy;
@@ -20,60 +22,8 @@ pub(super) static FUNCTIONS: &[Function] = &[
     }),
     Function::new("parseDuration", &[ParameterType::Text], |_, args| {
         let text = to_str_lossy(args.text(0));
-        let ns = match text.strip_prefix('-') {
-            Some(positive) => -parse_duration(positive)?,
-            None => parse_duration(&text)?,
-        };
-        Ok(Value::Float(ns as f64 / 1e9))
+        let (sign, unsigned) = text.strip_prefix('-').map_or((1, &*text), |unsigned| (-1, unsigned));
+        let ms = parse_prometheus_duration_ms(unsigned).map_err(|error| error.to_string())?;
+        Ok(Value::Float((sign * ms * NANOS_PER_MS) as f64 / 1e9))
     }),
 ];
-
-/// Duration units with their lengths in nanoseconds, from largest to smallest. A duration must list its units
-/// in this order.
-const UNITS: [(&str, u64); 7] = [
-    ("y", 365 * 86_400_000_000_000),
-    ("w", 7 * 86_400_000_000_000),
-    ("d", 86_400_000_000_000),
-    ("h", 3_600_000_000_000),
-    ("m", 60_000_000_000),
-    ("s", 1_000_000_000),
-    ("ms", 1_000_000),
-];
-
-/// Parses a duration in the syntax of rule files.
-fn parse_duration(text: &str) -> Result<i64, String> {
-    match text {
-        "0" => return Ok(0),
-        "" => return Err("empty duration string".into()),
-        _ => {}
-    }
-    let quoted = quote(text.as_bytes(), '"', false);
-    let invalid = || format!("not a valid duration string: {quoted}");
-    let out_of_range = || "duration out of range".to_owned();
-    let mut total = 0u64;
-    let mut next_unit = 0;
-    let mut rest = text;
-    while !rest.is_empty() {
-        let digits = rest.find(|c: char| !c.is_ascii_digit()).unwrap_or(rest.len());
-        let count: u64 = rest[..digits].parse().map_err(|_| invalid())?;
-        rest = &rest[digits..];
-        let (name, after) = rest.split_at(rest.find(|c: char| c.is_ascii_digit()).unwrap_or(rest.len()));
-        if name.is_empty() {
-            return Err(invalid());
-        }
-        let Some(unit) = UNITS.iter().position(|(unit_name, _)| *unit_name == name) else {
-            return Err(format!("unknown unit {} in duration {quoted}", quote(name.as_bytes(), '"', false)));
-        };
-        if unit < next_unit {
-            return Err(invalid());
-        }
-        next_unit = unit + 1;
-        let duration_ns = count.checked_mul(UNITS[unit].1).ok_or_else(out_of_range)?;
-        total = total
-            .checked_add(duration_ns)
-            .filter(|&total| total <= i64::MAX as u64)
-            .ok_or_else(out_of_range)?;
-        rest = after;
-    }
-    i64::try_from(total).map_err(|_| out_of_range())
-}
