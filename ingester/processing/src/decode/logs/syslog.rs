@@ -4,9 +4,11 @@
 use std::net::Ipv6Addr;
 use std::ops::RangeInclusive;
 
+use jiff::Timestamp;
+use jiff::tz::Offset;
 use tricord_model::logs::level::{SYSLOG_SEVERITIES, from_syslog_severity};
 
-use super::time::{days_since_epoch, parse_rfc3339, year_from_days};
+use super::time::{midnight_seconds, parse_rfc3339};
 use super::{FieldText, LogStream, RecordCollector, RecordFields};
 use crate::error::Error;
 
@@ -332,7 +334,7 @@ fn split_tag(text: &str) -> Option<(&str, &str, &str)> {
 fn parse_bsd_timestamp(text: &str, offset_seconds: i64, now_ns: i64) -> Option<(i64, &str)> {
     let month = text.get(..3)?;
     let rest = text.get(3..)?.strip_prefix(' ')?;
-    let month = MONTHS.iter().position(|name| *name == month)? as i64 + 1;
+    let month = MONTHS.iter().position(|name| *name == month)? as i8 + 1;
 
     let (day, rest) = split_word(rest.trim_start());
     let (clock, rest) = split_word(rest);
@@ -346,9 +348,9 @@ fn parse_bsd_timestamp(text: &str, offset_seconds: i64, now_ns: i64) -> Option<(
     let time_of_day_ns = ((hour * 3600.0 + minute * 60.0 + second) * 1e6).round() as i64 * 1000;
 
     let day = day.parse().ok()?;
-    let this_year = year_from_days(now_ns.div_euclid(86_400_000_000_000));
+    let this_year = Offset::UTC.to_datetime(Timestamp::from_nanosecond(now_ns.into()).ok()?).year();
     let candidates = (this_year - 1..=this_year + 1).filter_map(|year| {
-        let seconds = days_since_epoch(year, month, day)? * 86_400 - offset_seconds;
+        let seconds = midnight_seconds(year, month, day)? - offset_seconds;
         seconds.checked_mul(1_000_000_000)?.checked_add(time_of_day_ns)
     });
     Some((candidates.min_by_key(|time| time.abs_diff(now_ns))?, rest))

@@ -1,4 +1,11 @@
 //! Parses the timestamp formats that log clients send.
+//!
+//! jiff provides the calendar. Its RFC 3339 parser is two to three times slower than [`parse_rfc3339`], and rejects
+//! long fractions and several of the zones.
+
+use jiff::civil::Date;
+
+const UNIX_EPOCH: Date = Date::constant(1970, 1, 1);
 
 /// Parses an RFC 3339 timestamp into nanoseconds since the Unix epoch.
 ///
@@ -16,7 +23,7 @@ pub(crate) fn parse_rfc3339(text: &str) -> Option<i64> {
     if bytes.get(4) != Some(&b'-') || bytes.get(7) != Some(&b'-') {
         return None;
     }
-    let mut seconds = days_since_epoch(number(0, 4)?, number(5, 2)?, number(8, 2)?)? * 86_400;
+    let mut seconds = midnight_seconds(number(0, 4)? as i16, number(5, 2)? as i8, number(8, 2)? as i8)?;
 
     let mut end: usize = 10;
     for (separator, max, unit_seconds) in [(b'T', 23, 3600), (b':', 59, 60), (b':', 60, 1)] {
@@ -75,31 +82,9 @@ pub(super) fn parse_utc_offset(zone: &str) -> Option<i64> {
     parse_zone(zone.as_bytes()).filter(|_| !zone.is_empty())
 }
 
-/// Returns the number of days from 1970-01-01 to a date, or `None` if the date is invalid.
-pub(super) fn days_since_epoch(year: i64, month: i64, day: i64) -> Option<i64> {
-    let is_leap = year % 4 == 0 && (year % 100 != 0 || year % 400 == 0);
-    let days_in_month = match month {
-        2 => 28 + i64::from(is_leap),
-        4 | 6 | 9 | 11 => 30,
-        1..=12 => 31,
-        _ => return None,
-    };
-    if !(1..=days_in_month).contains(&day) {
-        return None;
-    }
-    // Start the year in March, so that the leap day is its last day.
-    let (year, month) = if month > 2 { (year, month - 3) } else { (year - 1, month + 9) };
-    let leap_days = year.div_euclid(4) - year.div_euclid(100) + year.div_euclid(400);
-    Some(year * 365 + leap_days + (153 * month + 2) / 5 + day - 1 - 719_468)
-}
-
-/// Returns the year of the day that is `epoch_days` days after 1970-01-01.
-pub(super) fn year_from_days(epoch_days: i64) -> i64 {
-    let guess = 1969 + epoch_days.div_euclid(366);
-    (guess..guess + 200)
-        .take_while(|year| days_since_epoch(*year, 1, 1).is_some_and(|first| first <= epoch_days))
-        .last()
-        .unwrap_or(guess)
+/// Returns the Unix time at which a day starts in UTC, or `None` if the date is invalid.
+pub(super) fn midnight_seconds(year: i16, month: i8, day: i8) -> Option<i64> {
+    Some(Date::new(year, month, day).ok()?.duration_since(UNIX_EPOCH).as_secs())
 }
 
 /// Parses a Unix timestamp into nanoseconds. The unit (seconds, milliseconds, microseconds or nanoseconds) is
@@ -130,26 +115,6 @@ mod tests {
     use super::*;
 
     #[test]
-    fn converts_dates_to_epoch_days() {
-        assert_eq!(
-            (days_since_epoch(1970, 1, 1), days_since_epoch(2000, 3, 1), days_since_epoch(1969, 12, 31)),
-            (Some(0), Some(11_017), Some(-1))
-        );
-        for (year, month, day) in [(2023, 2, 29), (1900, 2, 29), (2024, 13, 1), (2024, 0, 1), (2024, 4, 31)] {
-            assert_eq!(days_since_epoch(year, month, day), None);
-        }
-        let mut day = days_since_epoch(1965, 1, 1).unwrap();
-        for year in 1965..2300 {
-            let len = 365 + i64::from(days_since_epoch(year, 2, 29).is_some());
-            assert_eq!(
-                (days_since_epoch(year, 1, 1), year_from_days(day), year_from_days(day + len - 1)),
-                (Some(day), year, year)
-            );
-            day += len;
-        }
-    }
-
-    #[test]
     fn parses_supported_timestamp_formats() {
         const T: i64 = 1_734_480_000_000_000_000;
         for text in [
@@ -164,10 +129,12 @@ mod tests {
             "2024-12-18",
             "2024-12-18 01:00:00 +0100",
             "2024-12-18 00:00:00.000 UTC",
+            "2024-12-17T23:59:60Z",
         ] {
             assert_eq!(parse_rfc3339(text), Some(T), "{text}");
         }
         assert_eq!(parse_rfc3339("2024-12-18T00:00:00.1234567891Z"), Some(T + 123_456_789));
+        assert_eq!(parse_rfc3339("1969-12-31T23:59:59.5Z"), Some(-500_000_000));
         for text in [
             "",
             "2024-12-18T",
@@ -178,6 +145,13 @@ mod tests {
             "2024-12-18T24:00:00Z",
             "9999-12-18T00:00:00Z",
             "2024-12-18T00:00.5",
+            "20241218T000000Z",
+            "2024-12-18T00:00:00Z[UTC]",
+            "2023-02-29",
+            "1900-02-29",
+            "2024-13-01",
+            "2024-00-01",
+            "2024-04-31",
         ] {
             assert_eq!(parse_rfc3339(text), None, "{text}");
         }
