@@ -12,9 +12,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use hickory_resolver::proto::rr::{RData, RecordType};
 use serde::Deserialize;
-use simple_dns::TYPE;
-use simple_dns::rdata::RData;
 use tokio::time::{sleep, timeout};
 use tricord_model::HumanDuration;
 use tricord_relabel::LabelSet;
@@ -45,7 +44,7 @@ pub struct DnsSdConfig {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct DnsName {
     name: String,
-    kind: TYPE,
+    kind: RecordType,
     /// The port of the targets, except for SRV records, which have their own.
     port: u16,
     refresh_interval: Duration,
@@ -55,17 +54,17 @@ impl DnsSdConfig {
     pub(crate) fn into_names(self) -> Result<Vec<DnsName>, String> {
         let kind_name = self.kind.unwrap_or_else(|| "SRV".to_owned()).to_ascii_uppercase();
         let kind = match kind_name.as_str() {
-            "SRV" => TYPE::SRV,
-            "A" => TYPE::A,
-            "AAAA" => TYPE::AAAA,
-            "MX" => TYPE::MX,
-            "NS" => TYPE::NS,
+            "SRV" => RecordType::SRV,
+            "A" => RecordType::A,
+            "AAAA" => RecordType::AAAA,
+            "MX" => RecordType::MX,
+            "NS" => RecordType::NS,
             _ => return Err(format!("type {kind_name} is not supported; use SRV, A, AAAA, MX or NS")),
         };
         if self.names.is_empty() {
             return Err("names must not be empty".to_owned());
         }
-        if self.port == 0 && kind != TYPE::SRV {
+        if self.port == 0 && kind != RecordType::SRV {
             return Err(format!("port is required for type {kind_name}"));
         }
         let refresh_interval = refresh_interval(self.refresh_interval, DEFAULT_REFRESH_INTERVAL);
@@ -79,7 +78,7 @@ impl DnsSdConfig {
 
 impl DnsName {
     async fn resolve(&self) -> Result<Vec<LabelSet>, String> {
-        if matches!(self.kind, TYPE::A | TYPE::AAAA)
+        if matches!(self.kind, RecordType::A | RecordType::AAAA)
             && let Some(targets) = self.resolve_addresses().await
         {
             return Ok(targets);
@@ -93,7 +92,7 @@ impl DnsName {
     async fn resolve_addresses(&self) -> Option<Vec<LabelSet>> {
         let lookup = tokio::net::lookup_host((self.name.as_str(), self.port));
         let addresses = timeout(ADDRESS_LOOKUP_TIMEOUT, lookup).await.ok()?.ok()?;
-        let addresses = addresses.filter(|address| address.is_ipv6() == (self.kind == TYPE::AAAA));
+        let addresses = addresses.filter(|address| address.is_ipv6() == (self.kind == RecordType::AAAA));
         Some(addresses.map(|address| self.target_labels(address.to_string())).collect())
     }
 
@@ -102,22 +101,25 @@ impl DnsName {
         Ok(records.iter().filter_map(|record| self.record_labels(record)).collect())
     }
 
-    fn record_labels(&self, record: &RData<'_>) -> Option<LabelSet> {
+    fn record_labels(&self, record: &RData) -> Option<LabelSet> {
         let (kind, host, port) = match record {
-            RData::A(a) => return Some(self.address_labels(IpAddr::V4(a.address.into()))),
-            RData::AAAA(aaaa) => return Some(self.address_labels(IpAddr::V6(aaaa.address.into()))),
-            RData::SRV(srv) => ("srv", srv.target.to_string(), srv.port),
-            RData::MX(mx) => ("mx", mx.exchange.to_string(), self.port),
-            RData::NS(ns) => ("ns", ns.0.to_string(), self.port),
+            RData::A(a) => return Some(self.address_labels(IpAddr::V4(a.0))),
+            RData::AAAA(aaaa) => return Some(self.address_labels(IpAddr::V6(aaaa.0))),
+            RData::SRV(srv) => ("srv", &srv.target, srv.port),
+            RData::MX(mx) => ("mx", &mx.exchange, self.port),
+            RData::NS(ns) => ("ns", &ns.0, self.port),
             _ => return None,
         };
         // The root name means that the service is not available (RFC 2782 and RFC 7505).
-        if host.is_empty() {
+        if host.is_root() {
             return None;
         }
+
+        let host = host.to_ascii();
+        let host = host.trim_end_matches('.');
         let mut labels = self.target_labels(format!("{host}:{port}"));
         labels.insert(format!("__meta_dns_{kind}_record_target"), format!("{host}."));
-        if self.kind == TYPE::SRV {
+        if self.kind == RecordType::SRV {
             labels.insert("__meta_dns_srv_record_port".to_owned(), port.to_string());
         }
         Some(labels)

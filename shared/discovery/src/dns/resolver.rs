@@ -1,27 +1,27 @@
-//! A stub resolver with search domains, EDNS and TCP fallback.
+//! Looks up records with `hickory-resolver`.
 //!
-//! `hickory-resolver` would add 11 crates to the build. Discovery needs none of its caching or DNSSEC support.
+//! This module chooses the order of names and servers, because the library's order could drop every target. It
+//! reports only the last failure of a search list, so NXDOMAIN would hide an outage. It also races the servers,
+//! although a fallback server may not know the private zones of the first.
 
-use std::io;
-use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
 
-use simple_dns::rdata::{OPT, RData};
-use simple_dns::{CLASS, Name, Packet, PacketFlag, Question, RCODE, TYPE, header_buffer};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpStream, UdpSocket};
-use tokio::time::timeout;
+use hickory_resolver::TokioResolver;
+use hickory_resolver::config::{NameServerConfig, ResolveHosts, ResolverConfig};
+use hickory_resolver::net::NetError;
+use hickory_resolver::net::runtime::TokioRuntimeProvider;
+use hickory_resolver::proto::rr::{Name, RData, RecordType};
+use hickory_resolver::system_conf::parse_resolv_conf;
 
 const RESOLV_CONF: &str = "/etc/resolv.conf";
 const MAX_RESOLV_CONF_BYTES: u64 = 64 << 10;
 const DNS_PORT: u16 = 53;
-/// The timeout of one query to one server, including the TCP fallback.
+/// The timeout of one query to one server.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(2);
 /// How often each server is tried.
 const ATTEMPTS: usize = 2;
-/// The largest UDP response that is not fragmented on a link with the minimum IPv6 MTU.
-const EDNS_PAYLOAD_BYTES: u16 = 1232;
 
 /// The name servers and the search list.
 pub(super) struct DnsResolver {
@@ -32,24 +32,31 @@ pub(super) struct DnsResolver {
 }
 
 impl DnsResolver {
-    /// Reads `/etc/resolv.conf`, using blocking I/O. Like the C library, it skips invalid lines.
+    /// Reads `/etc/resolv.conf`, using blocking I/O.
     pub(super) fn from_system() -> Result<Self, String> {
         let bytes = tricord_file_io::read_limited(Path::new(RESOLV_CONF), MAX_RESOLV_CONF_BYTES);
-        let (config, _) = resolv_conf::Config::parse_with_errors(&bytes.map_err(|error| error.to_string())?);
-        let servers = config.get_nameservers_or_local();
+        Self::from_resolv_conf(&bytes.map_err(|error| error.to_string())?)
+    }
+
+    /// Like the C library, skips invalid lines and defaults to a server on this machine.
+    pub(super) fn from_resolv_conf(bytes: &[u8]) -> Result<Self, String> {
+        let (config, options) = parse_resolv_conf(bytes)
+            .or_else(|_| parse_resolv_conf([b"nameserver 127.0.0.1\nnameserver ::1\n", bytes].concat()))
+            .map_err(|error| format!("{RESOLV_CONF}: {error}"))?;
         Ok(Self {
-            servers: servers
-                .into_iter()
-                .map(|server| SocketAddr::new(IpAddr::from(server), DNS_PORT))
+            servers: config
+                .name_servers()
+                .iter()
+                .map(|server| SocketAddr::new(server.ip, DNS_PORT))
                 .collect(),
-            search_domains: config.get_last_search_or_domain().map(ToString::to_string).collect(),
-            ndots: config.ndots as usize,
+            search_domains: config.search().iter().map(Name::to_ascii).collect(),
+            ndots: options.ndots,
         })
     }
 
     /// Returns the records of the first candidate name that has any. The result is empty only if the servers
     /// confirm that no candidate has records.
-    pub(super) async fn lookup(&self, name: &str, kind: TYPE) -> Result<Vec<RData<'static>>, String> {
+    pub(super) async fn lookup(&self, name: &str, kind: RecordType) -> Result<Vec<RData>, String> {
         let mut failure = None;
         for candidate in self.candidate_names(name) {
             match self.query_servers(&candidate, kind).await {
@@ -73,75 +80,39 @@ impl DnsResolver {
         names
     }
 
-    async fn query_servers(&self, name: &str, kind: TYPE) -> Result<Vec<RData<'static>>, String> {
+    async fn query_servers(&self, name: &str, kind: RecordType) -> Result<Vec<RData>, String> {
+        let name = Name::from_ascii(format!("{name}.")).map_err(|_| format!("invalid name {name:?}"))?;
+
         let mut failure = "no name server is configured".to_owned();
         for _ in 0..ATTEMPTS {
             for &server in &self.servers {
-                failure = match timeout(QUERY_TIMEOUT, query(server, name, kind)).await {
-                    Ok(Ok(records)) => return Ok(records),
-                    Ok(Err(error)) => format!("name server {server}: {error}"),
-                    Err(_) => format!("name server {server}: query timed out after {QUERY_TIMEOUT:?}"),
-                };
+                match query(server, name.clone(), kind).await {
+                    Ok(records) => return Ok(records),
+                    Err(error) => failure = format!("name server {server}: {error}"),
+                }
             }
         }
         Err(failure)
     }
 }
 
-async fn query(server: SocketAddr, name: &str, kind: TYPE) -> io::Result<Vec<RData<'static>>> {
-    let id: u16 = rand::random();
-    let request =
-        encode_query(id, name, kind).map_err(|_| io::Error::other(format!("invalid name {name:?}")))?;
-    let mut response = exchange_udp(server, id, &request).await?;
-    // A truncated response may end in the middle of a record, so only its header is read.
-    if header_buffer::has_flags(&response, PacketFlag::TRUNCATION).unwrap_or(false) {
-        response = exchange_tcp(server, &request).await?;
-    }
-    let packet =
-        Packet::parse(&response).map_err(|error| io::Error::other(format!("invalid response: {error}")))?;
-    if !matches!(packet.rcode(), RCODE::NoError | RCODE::NameError) {
-        return Err(io::Error::other(format!("responded with {:?}", packet.rcode())));
-    }
-    let is_asked = |question: &Question<'_>| question.qname.to_string().eq_ignore_ascii_case(name);
-    if packet.id() != id || !packet.questions.iter().all(is_asked) {
-        return Err(io::Error::other("the response does not match the query"));
-    }
-    let records = packet.answers.into_iter().map(|answer| answer.rdata.into_owned());
-    Ok(records.filter(|record| record.type_code() == kind).collect())
-}
+async fn query(server: SocketAddr, name: Name, kind: RecordType) -> Result<Vec<RData>, NetError> {
+    let mut name_server = NameServerConfig::udp_and_tcp(server.ip());
+    name_server.connections.iter_mut().for_each(|connection| connection.port = server.port());
+    let config = ResolverConfig::from_parts(None, Vec::new(), vec![name_server]);
 
-fn encode_query(id: u16, name: &str, kind: TYPE) -> simple_dns::Result<Vec<u8>> {
-    let mut packet = Packet::new_query(id);
-    packet.set_flags(PacketFlag::RECURSION_DESIRED);
-    packet.questions.push(Question::new(Name::new(name)?, kind.into(), CLASS::IN.into(), false));
-    *packet.opt_mut() = Some(OPT { opt_codes: Vec::new(), udp_packet_size: EDNS_PAYLOAD_BYTES, version: 0 });
-    packet.build_bytes_vec()
-}
+    let mut builder = TokioResolver::builder_with_config(config, TokioRuntimeProvider::default());
+    let options = builder.options_mut();
+    options.timeout = QUERY_TIMEOUT;
+    options.attempts = 0;
+    options.use_hosts_file = ResolveHosts::Never;
 
-async fn exchange_udp(server: SocketAddr, id: u16, request: &[u8]) -> io::Result<Vec<u8>> {
-    let local =
-        if server.is_ipv4() { IpAddr::V4(Ipv4Addr::UNSPECIFIED) } else { IpAddr::V6(Ipv6Addr::UNSPECIFIED) };
-    let socket = UdpSocket::bind(SocketAddr::new(local, 0)).await?;
-    socket.connect(server).await?;
-    socket.send(request).await?;
-    let mut response = vec![0; usize::from(u16::MAX)];
-    loop {
-        let length = socket.recv(&mut response).await?;
-        if response[..length].starts_with(&id.to_be_bytes()) {
-            response.truncate(length);
-            return Ok(response);
+    match builder.build()?.lookup(name, kind).await {
+        Ok(lookup) => {
+            let records = lookup.answers().iter().filter(|record| record.record_type() == kind);
+            Ok(records.map(|record| record.data.clone()).collect())
         }
+        Err(error) if error.is_no_records_found() => Ok(Vec::new()),
+        Err(error) => Err(error),
     }
-}
-
-async fn exchange_tcp(server: SocketAddr, request: &[u8]) -> io::Result<Vec<u8>> {
-    let length = u16::try_from(request.len()).map_err(io::Error::other)?;
-    let mut message = length.to_be_bytes().to_vec();
-    message.extend_from_slice(request);
-    let mut stream = TcpStream::connect(server).await?;
-    stream.write_all(&message).await?;
-    let length = stream.read_u16().await?;
-    let mut response = vec![0; usize::from(length)];
-    stream.read_exact(&mut response).await?;
-    Ok(response)
 }

@@ -2,40 +2,41 @@
 
 use std::net::SocketAddr;
 
-use simple_dns::rdata::{A, AAAA, MX, NS, SRV};
-use simple_dns::{CLASS, Name, Packet, PacketFlag, RCODE, ResourceRecord};
+use hickory_resolver::proto::op::{Message, ResponseCode};
+use hickory_resolver::proto::rr::rdata::{A, AAAA, MX, NS, SRV};
+use hickory_resolver::proto::rr::{Name, Record};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, UdpSocket};
 
 use super::*;
 
 fn respond(request: &[u8], is_tcp: bool) -> Vec<u8> {
-    let request = Packet::parse(request).unwrap();
-    assert!(request.opt().is_some() && request.has_flags(PacketFlag::RECURSION_DESIRED));
-    let question = request.questions[0].clone();
-    let mut reply = Packet::new_reply(request.id());
-    let host = |name: &'static str| Name::new(name).unwrap();
-    let srv =
-        |target: &'static str| RData::SRV(SRV { priority: 0, weight: 0, port: 9100, target: host(target) });
+    let request = Message::from_vec(request).unwrap();
+    assert!(request.edns.is_some() && request.recursion_desired);
+    let question = request.queries[0].clone();
+    let mut reply = Message::response(request.id, request.op_code);
+    let host = |name: &str| Name::from_ascii(name).unwrap();
+    let srv = |target: &str| RData::SRV(SRV::new(0, 0, 9100, host(target)));
     let mut records = Vec::new();
-    match question.qname.to_string().as_str() {
-        "_node._tcp.svc.test" => records.push(srv("a.test")),
-        "large.test" if is_tcp => records.extend([srv("a.test"), srv("b.test")]),
-        "large.test" => reply.set_flags(PacketFlag::TRUNCATION),
-        "zone.test" => {
-            records.push(RData::MX(MX { preference: 1, exchange: host("mail.test") }));
-            records.push(RData::NS(NS(host("ns.test"))));
-            records.push(RData::A(A { address: 0x7f00_0002 }));
-            records.push(RData::AAAA(AAAA { address: 1 }));
+    match question.name().to_ascii().as_str() {
+        "_node._tcp.svc.test." => records.push(srv("a.test.")),
+        "tasks.my_app.test." => records.extend([srv("my_app.xn--bro-hoa.test."), srv(".")]),
+        "large.test." if is_tcp => records.extend([srv("a.test."), srv("b.test.")]),
+        "large.test." => reply.metadata.truncation = true,
+        "zone.test." => {
+            records.push(RData::MX(MX::new(1, host("mail.test."))));
+            records.push(RData::NS(NS(host("ns.test."))));
+            records.push(RData::A(A::new(127, 0, 0, 2)));
+            records.push(RData::AAAA(AAAA::new(0, 0, 0, 0, 0, 0, 0, 1)));
         }
-        "broken.test" => *reply.rcode_mut() = RCODE::ServerFailure,
-        _ => *reply.rcode_mut() = RCODE::NameError,
+        "broken.test." | "broken.other.test." => reply.metadata.response_code = ResponseCode::ServFail,
+        _ => reply.metadata.response_code = ResponseCode::NXDomain,
     }
     for record in records {
-        reply.answers.push(ResourceRecord::new(question.qname.clone(), CLASS::IN, 60, record));
+        reply.add_answer(Record::from_rdata(question.name().clone(), 60, record));
     }
-    reply.questions.push(question);
-    reply.build_bytes_vec_compressed().unwrap()
+    reply.add_query(question);
+    reply.to_vec().unwrap()
 }
 
 async fn start_name_server() -> SocketAddr {
@@ -84,6 +85,11 @@ async fn resolves_records_and_has_no_targets_after_nxdomain() {
         ("names: [zone.test.], type: ns, port: 53", "ns.test:53 name=zone.test. ns_record_target=ns.test."),
         ("names: [zone.test], type: A, port: 80", "127.0.0.2:80 name=zone.test"),
         ("names: [zone.test], type: AAAA, port: 80", "[::1]:80 name=zone.test"),
+        (
+            "names: [tasks.my_app.test]",
+            "my_app.xn--bro-hoa.test:9100 name=tasks.my_app.test srv_record_port=9100 \
+             srv_record_target=my_app.xn--bro-hoa.test.",
+        ),
         // An absolute name is not searched, and a name that does not exist has no targets.
         ("names: [_node._tcp.]", ""),
         ("names: [removed.test], type: A, port: 80", ""),
@@ -92,8 +98,31 @@ async fn resolves_records_and_has_no_targets_after_nxdomain() {
     }
     let over_tcp = parse_name("names: [large.test]").resolve_records(&resolver).await.unwrap();
     assert_eq!(over_tcp.len(), 2);
-    let error = parse_name("names: [broken.test]").resolve_records(&resolver).await.unwrap_err();
-    assert!(error.contains("ServerFailure"), "{error}");
+    // NXDOMAIN for the other candidates does not hide a failure.
+    for text in ["names: [broken.test]", "names: [broken]"] {
+        let error = parse_name(text).resolve_records(&resolver).await.unwrap_err();
+        assert!(error.contains("Server Failure"), "{text}: {error}");
+    }
+}
+
+#[tokio::test]
+async fn second_server_is_used_if_the_first_is_silent() {
+    let silent = UdpSocket::bind("127.0.0.1:0").await.unwrap();
+    let servers = vec![silent.local_addr().unwrap(), start_name_server().await];
+    let resolver = DnsResolver { servers, search_domains: Vec::new(), ndots: 1 };
+    assert_eq!(parse_name("names: [large.test]").resolve_records(&resolver).await.unwrap().len(), 2);
+}
+
+#[test]
+fn reads_resolv_conf() {
+    let text = b"nameserver 127.0.0.2\nunknown line\nsearch svc.test .\noptions ndots:5\n";
+    let resolver = DnsResolver::from_resolv_conf(text).unwrap();
+    assert_eq!(resolver.servers, ["127.0.0.2:53".parse::<SocketAddr>().unwrap()]);
+    assert_eq!(resolver.search_domains, ["svc.test", "."]);
+    assert_eq!(resolver.ndots, 5);
+
+    let defaults = DnsResolver::from_resolv_conf(b"").unwrap();
+    assert!(defaults.servers[0].ip().is_loopback());
 }
 
 #[tokio::test]
