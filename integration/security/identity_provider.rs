@@ -8,8 +8,9 @@ use axum::http::{StatusCode, Uri};
 use axum::{Json, Router};
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use jsonwebtoken::{Algorithm, EncodingKey, Header};
 use parking_lot::Mutex;
+use ring::rand::SystemRandom;
+use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair};
 use serde_json::{Value, json};
 use tempfile::TempDir;
 use tricord_auth::Authenticator;
@@ -96,8 +97,13 @@ impl MockProvider {
         claims["sub"] = "1".into();
         claims["exp"] = (now_ms() / 1000 + 30 * 86_400).into();
 
-        let header = Header { kid: Some("one".to_owned()), ..Header::new(Algorithm::ES256) };
-        Ok(jsonwebtoken::encode(&header, &claims, &EncodingKey::from_ec_der(&self.key.serialize_der()))?)
+        let header = json!({"typ": "JWT", "alg": "ES256", "kid": "one"});
+        let message = [header, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
+        let random = SystemRandom::new();
+        let key =
+            EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, self.key.serialized_der(), &random);
+        let signature = key.ok().and_then(|key| key.sign(&random, message.as_bytes()).ok());
+        Ok(format!("{message}.{}", URL_SAFE_NO_PAD.encode(signature.context("cannot sign the token")?)))
     }
 
     /// Signs in with an ID token that has these claims. Returns the status and the text of the last response.

@@ -5,6 +5,7 @@ mod grant;
 mod sign_in;
 #[cfg(test)]
 mod tests;
+mod verifier;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -13,7 +14,7 @@ use std::time::Duration;
 use axum::extract::Request;
 use axum::http::Uri;
 use jsonwebtoken::errors::ErrorKind;
-use jsonwebtoken::jwk::JwkSet;
+use jsonwebtoken::jwk::{AlgorithmParameters, Jwk, JwkSet};
 use jsonwebtoken::{Algorithm, DecodingKey, Validation, decode, decode_header};
 use parking_lot::RwLock;
 use serde::Deserialize;
@@ -137,6 +138,7 @@ impl OidcValidator {
             sign_in.validate()?;
         }
 
+        verifier::install_provider();
         config.grants.iter().for_each(OidcGrant::warn_about_editable_claims);
 
         let permissions = config.grants.iter().map(OidcGrant::to_permissions).collect();
@@ -275,11 +277,6 @@ impl OidcValidator {
         let decoded = decode::<Value>(token, &key, &validation);
         let mut claims = decoded.map_err(|error| reject(rejection_reason(error.kind())))?.claims;
 
-        // The library ignores this claim if it is not a number (CVE-2026-25537).
-        if !matches!(claims["nbf"], Value::Null | Value::Number(_)) {
-            return Err(reject("the start of validity (nbf) is not a number"));
-        }
-
         discard_unverified(&mut claims);
         Ok(claims)
     }
@@ -331,6 +328,7 @@ fn rejection_reason(error: &ErrorKind) -> &'static str {
         ErrorKind::InvalidIssuer => "wrong issuer (iss)",
         ErrorKind::InvalidAudience => "wrong audience (aud)",
         ErrorKind::MissingRequiredClaim(_) => "missing exp, iss or aud claim",
+        ErrorKind::InvalidClaimFormat(_) => "the start of validity (nbf) is not a number",
         ErrorKind::InvalidSignature => "invalid signature",
         ErrorKind::InvalidAlgorithm => "the signature algorithm (alg) does not match the key",
         _ => "malformed token",
@@ -346,11 +344,12 @@ fn parse_jwks(text: &str) -> Result<JwkSet, String> {
 
     let set: RawKeySet =
         serde_json::from_str(text).map_err(|error| format!("cannot parse the key set (JWKS): {error}"))?;
-    Ok(JwkSet { keys: set.keys.into_iter().filter_map(|key| serde_json::from_value(key).ok()).collect() })
+    let keys = set.keys.into_iter().filter_map(|key| serde_json::from_value::<Jwk>(key).ok());
+    Ok(JwkSet { keys: keys.filter(|key| !matches!(key.algorithm, AlgorithmParameters::Other(_))).collect() })
 }
 
 /// Returns the key with the given ID. A token without a key ID matches only if the set has exactly one key.
-fn find_key<'a>(keys: &'a JwkSet, id: Option<&str>) -> Option<&'a jsonwebtoken::jwk::Jwk> {
+fn find_key<'a>(keys: &'a JwkSet, id: Option<&str>) -> Option<&'a Jwk> {
     match (id, keys.keys.as_slice()) {
         (Some(id), _) => keys.find(id),
         (None, [only]) => Some(only),

@@ -6,7 +6,8 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use axum::body::Body;
 use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
-use jsonwebtoken::{EncodingKey, Header, encode};
+use ring::rand::SystemRandom;
+use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair};
 use serde_json::json;
 use tricord_model::Permission;
 use tricord_runtime::now_ms;
@@ -37,8 +38,14 @@ impl FakeIssuer {
             "realm_access": {"roles": ["sre"]},
         });
         change(&mut claims);
-        let header = Header { kid: Some(self.id.to_owned()), ..Header::new(Algorithm::ES256) };
-        encode(&header, &claims, &EncodingKey::from_ec_der(&self.key.serialize_der())).unwrap()
+
+        let header = json!({"typ": "JWT", "alg": "ES256", "kid": self.id});
+        let message = [header, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
+        let random = SystemRandom::new();
+        let key =
+            EcdsaKeyPair::from_pkcs8(&ECDSA_P256_SHA256_FIXED_SIGNING, self.key.serialized_der(), &random);
+        let signature = key.unwrap().sign(&random, message.as_bytes()).unwrap();
+        format!("{message}.{}", URL_SAFE_NO_PAD.encode(signature))
     }
 }
 
@@ -89,6 +96,7 @@ fn skips_unknown_key_types() {
         .unwrap()
         .insert(0, json!({"kty": "AKP", "kid": "new", "alg": "ML-DSA-44", "pub": ""}));
     assert!(find_key(&parse_jwks(&keys.to_string()).unwrap(), Some("one")).is_some());
+    assert!(find_key(&parse_jwks(&keys.to_string()).unwrap(), None).is_some());
     assert!(parse_jwks("{}").is_err());
 }
 
