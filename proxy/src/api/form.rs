@@ -142,6 +142,19 @@ mod tests {
     }
 
     #[test]
+    fn reads_the_declared_charset() {
+        for (content_type, expected) in [
+            ("text/csv; header=present; Charset=\"windows-1252\"", Some("windows-1252")),
+            ("text/csv;charset=utf-16be", Some("utf-16be")),
+            ("text/csv", None),
+        ] {
+            let mut headers = HeaderMap::new();
+            headers.insert(header::CONTENT_TYPE, content_type.parse().unwrap());
+            assert_eq!(declared_charset(&headers).as_deref(), expected, "{content_type}");
+        }
+    }
+
+    #[test]
     fn decodes_multipart_and_urlencoded_forms() {
         let body = "what came before\r\n--x y\r\nContent-Disposition: form-data; name=\"match[]\"\r\n\r\nup{a=\"b\"}\r\n\
                      --x y\r\ncontent-type: text/plain\r\ncontent-disposition: form-data; filename=\"q\"; name=query\r\n\r\n\
