@@ -1,18 +1,16 @@
 //! Serde deserialization from the node tree.
 //!
-//! `serde_yaml_ng` cannot do this job: it applies merge keys only to its untyped `Value`, which has neither
-//! positions nor the original text of scalars, and it lets the last duplicate key win in maps.
+//! `serde-saphyr`, which has the same parser, cannot do this job. Its errors lack the path of the field, it
+//! cannot skip an invalid value to find the next error, and it does not read a null as Prometheus does.
 
 use std::cell::RefCell;
 use std::collections::HashSet;
 
 use serde::de::value::StrDeserializer;
 use serde::de::{self, DeserializeOwned, DeserializeSeed, Deserializer, Unexpected, Visitor};
-use serde_yaml_ng::Value;
 
-use crate::fields::{MapEntry, parse_boolean};
-use crate::flow_depth::may_nest_too_deeply;
-use crate::tree::{has_syntax_error, strip_byte_order_marks};
+use crate::fields::MapEntry;
+use crate::scalar::{PlainScalar, parse_boolean};
 use crate::{Error, FieldReader, NodeKind, YamlNode};
 
 /// Deserializes a file with one document. A file without a document is read as null, an empty map or an empty
@@ -21,10 +19,7 @@ use crate::{Error, FieldReader, NodeKind, YamlNode};
 /// # Errors
 /// [`Error`] for invalid syntax, a duplicate key, a second document, or a value that does not fit `T`.
 pub fn from_str<T: DeserializeOwned>(text: &str) -> Result<T, Error> {
-    match parse_root(text) {
-        Ok(root) => deserialize_root(&root, &ReadState::default()),
-        Err(error) => from_lenient_syntax(text).ok_or(error),
-    }
+    deserialize_root(&parse_root(text)?, &ReadState::default())
 }
 
 /// Parses a file with at most one document.
@@ -39,21 +34,6 @@ pub(crate) fn parse_root(text: &str) -> Result<YamlNode, Error> {
 
 pub(crate) fn deserialize_root<T: DeserializeOwned>(root: &YamlNode, state: &ReadState) -> Result<T, Error> {
     T::deserialize(NodeDeserializer { node: root, state }).map_err(|error| error.with_position(root.position))
-}
-
-/// Deserializes a file that libyaml accepts and `saphyr_parser` does not, such as one with an unindented
-/// closing bracket. Prometheus accepts these, and existing configuration files must
-/// keep loading. Merge keys are not applied.
-pub(crate) fn from_lenient_syntax<T: DeserializeOwned>(text: &str) -> Option<T> {
-    let text = strip_byte_order_marks(text);
-    // `Value` rejects duplicate keys; `T` might not.
-    if may_nest_too_deeply(&text)
-        || !has_syntax_error(&text)
-        || serde_yaml_ng::from_str::<Value>(&text).is_err()
-    {
-        return None;
-    }
-    serde_yaml_ng::from_str(&text).ok()
 }
 
 /// Identifies a node of a tree that does not move. Positions are not unique, because aliases are copies.
@@ -114,7 +94,13 @@ impl<'de> Deserializer<'de> for NodeDeserializer<'de> {
         match &self.node.kind {
             NodeKind::Null(_) => visitor.visit_unit(),
             NodeKind::Scalar { has_custom_tag: true, .. } => Err(Error::new("unsupported YAML tag")),
-            NodeKind::Scalar { text, plain: true, .. } => visit_plain_scalar(text, visitor),
+            NodeKind::Scalar { text, plain: true, .. } => match PlainScalar::resolve(text) {
+                PlainScalar::Boolean(value) => visitor.visit_bool(value),
+                PlainScalar::Unsigned(value) => visitor.visit_u64(value),
+                PlainScalar::Signed(value) => visitor.visit_i64(value),
+                PlainScalar::Float(value) => visitor.visit_f64(value),
+                PlainScalar::String => visitor.visit_str(text),
+            },
             NodeKind::Scalar { text, .. } => visitor.visit_str(text),
             NodeKind::List(items) => visitor.visit_seq(ListAccess { items, next: 0, state: self.state }),
             NodeKind::Map(_) => visitor.visit_map(EntryAccess::new(self.node, self.state)?),
@@ -152,10 +138,10 @@ impl<'de> Deserializer<'de> for NodeDeserializer<'de> {
     }
 
     fn deserialize_seq<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        match self.node.is_null() {
-            true => visitor.visit_seq(ListAccess { items: &[], next: 0, state: self.state }),
-            false => self.deserialize_any(visitor),
+        if self.node.is_null() {
+            return visitor.visit_seq(ListAccess { items: &[], next: 0, state: self.state });
         }
+        self.deserialize_any(visitor)
     }
 
     fn deserialize_map<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
@@ -208,20 +194,6 @@ impl<'de> Deserializer<'de> for NodeDeserializer<'de> {
 
     serde::forward_to_deserialize_any! {
         i128 u128 char bytes byte_buf unit unit_struct tuple tuple_struct identifier
-    }
-}
-
-/// Resolves an unquoted scalar to a boolean, number or string. This delegates to `serde_yaml_ng`, because
-/// that crate writes our YAML output and quotes exactly the strings that it would resolve to another type.
-fn visit_plain_scalar<'de, V: Visitor<'de>>(text: &str, visitor: V) -> Result<V::Value, Error> {
-    let is_word = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"+-.".contains(&byte));
-    let value = if is_word { serde_yaml_ng::from_str(text).unwrap_or(Value::Null) } else { Value::Null };
-    match (value.as_bool(), value.as_u64(), value.as_i64(), value.as_f64()) {
-        (Some(boolean), ..) => visitor.visit_bool(boolean),
-        (_, Some(unsigned), ..) => visitor.visit_u64(unsigned),
-        (.., Some(signed), _) => visitor.visit_i64(signed),
-        (.., Some(float)) => visitor.visit_f64(float),
-        _ => visitor.visit_str(text),
     }
 }
 

@@ -1,4 +1,4 @@
-//! Errors of decoding and deserialization.
+//! Errors of deserialization.
 
 use std::fmt;
 

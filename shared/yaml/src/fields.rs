@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use tricord_model::parse_duration_ms;
 
+use super::scalar::{parse_boolean, parse_float};
 use super::{NodeKind, SourcePosition, YamlError, YamlNode};
 
 /// Reads typed values and collects errors. After an error, a method returns `None` or skips the invalid
@@ -184,13 +185,7 @@ impl FieldReader {
     /// Reads an unquoted number. Accepts both the YAML and the PromQL spellings of infinity and NaN.
     pub fn float(&mut self, fields: &MapFields<'_>, name: &str) -> Option<f64> {
         let (text, plain, position) = self.scalar(fields, name, "a number")?;
-        let number = match text {
-            ".nan" | ".NaN" | ".NAN" => Some(f64::NAN),
-            ".inf" | ".Inf" | ".INF" | "+.inf" | "+.Inf" | "+.INF" => Some(f64::INFINITY),
-            "-.inf" | "-.Inf" | "-.INF" => Some(f64::NEG_INFINITY),
-            text => text.parse().ok(),
-        };
-        let number = number.filter(|_| plain);
+        let number = parse_float(text).filter(|_| plain);
         if number.is_none() {
             self.report_error(position, format!("{name} must be a number, not {text:?}"));
         }
@@ -251,15 +246,6 @@ impl FieldReader {
             map.insert(key.to_owned(), (text, value.position));
         }
         map
-    }
-}
-
-/// Parses `true`, `yes`, `on`, `false`, `no` or `off`, in any case.
-pub(crate) fn parse_boolean(text: &str) -> Option<bool> {
-    match text.to_ascii_lowercase().as_str() {
-        "true" | "yes" | "on" => Some(true),
-        "false" | "no" | "off" => Some(false),
-        _ => None,
     }
 }
 

@@ -1,30 +1,32 @@
-//! The YAML reader for all configuration and rule files.
+//! Reads all configuration and rule files, and writes YAML.
 //!
-//! [`decode`] converts a file's bytes to text. [`parse_first_document`] and [`parse_documents`] parse the
-//! text into a tree of bounded size whose nodes have a line and a column. The tree has two consumers:
-//! [`from_str`] deserializes it with serde and stops at the first error, and [`FieldReader`] reads it field
-//! by field and collects all errors. Both apply merge keys and reject duplicate keys. [`from_prometheus_str`]
-//! repeats the deserialization to collect all errors.
+//! [`parse_first_document`] and [`parse_documents`] parse a text into a tree of bounded size whose nodes have
+//! a line and a column. The tree has two consumers: [`from_str`] deserializes it with serde and stops at the
+//! first error, and [`FieldReader`] reads it field by field and collects all errors. Both apply merge keys and
+//! reject duplicate keys. [`from_prometheus_str`] repeats the deserialization to collect all errors.
 //!
 //! As in Prometheus, the expected type determines the meaning of a scalar: `expr: 1` is a string, and
 //! `limit: "1"` is not a number.
 
 mod deserializer;
-mod encoding;
 mod error;
 mod fields;
-mod flow_depth;
 mod prometheus;
+mod scalar;
+mod syntax;
 #[cfg(test)]
 mod tests;
 mod tree;
+mod value;
+mod writer;
 
 pub use deserializer::from_str;
-pub use encoding::decode;
 pub use error::Error;
 pub use fields::{FieldReader, MapFields};
 pub use prometheus::{InvalidSection, from_prometheus_str, null_as_default, null_as_zero};
 pub use tree::{NodeKind, YamlDocument, YamlNode, parse_documents, parse_first_document};
+pub use value::OrderedValue;
+pub use writer::to_string;
 
 use std::fmt;
 

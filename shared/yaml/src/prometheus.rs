@@ -6,7 +6,7 @@
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Deserializer};
 
-use crate::deserializer::{NodeId, ReadState, deserialize_root, from_lenient_syntax, node_id, parse_root};
+use crate::deserializer::{NodeId, ReadState, deserialize_root, node_id, parse_root};
 use crate::{Error, FieldReader, NodeKind, SourcePosition, YamlNode};
 
 /// Limits the work for an invalid file, which is deserialized once per error.
@@ -45,14 +45,7 @@ pub fn from_prometheus_str<T: DeserializeOwned, U>(
     text: &str,
     mut validate: impl FnMut(T) -> Result<U, InvalidSection>,
 ) -> Result<U, Vec<Error>> {
-    let root = match parse_root(text) {
-        Ok(root) => root,
-        Err(error) => {
-            let value = from_lenient_syntax::<T>(text).ok_or_else(|| vec![error])?;
-            return validate(value)
-                .map_err(|invalid| vec![Error::new(invalid.message).with_parent(&invalid.path.join("."))]);
-        }
-    };
+    let root = parse_root(text).map_err(|error| vec![error])?;
 
     let mut state = ReadState { is_null_zero: true, ..ReadState::default() };
     let mut errors = Vec::new();

@@ -1,12 +1,12 @@
 //! Parses YAML text into a node tree. Aliases are expanded into copies of the anchored node. Depth and size
 //! are limited, because the input is untrusted.
 
-use std::borrow::Cow;
 use std::collections::BTreeMap;
 
-use saphyr_parser::{Event, Parser, ScalarStyle, ScanError, Span, Tag};
+use granit_parser::{Event, Marker, ScalarStyle, ScanError, Span, Tag};
 
-use super::{SourcePosition, YamlError};
+use crate::syntax::{new_parser, standardize};
+use crate::{SourcePosition, YamlError};
 
 const MAX_INPUT_BYTES: usize = 16 << 20;
 /// The maximum nesting depth of lists and maps.
@@ -15,7 +15,9 @@ const MAX_DEPTH: usize = 64;
 const MAX_NODES: usize = 1 << 20;
 /// Bytes of scalar text that count as one additional node toward [`MAX_NODES`].
 const SCALAR_BYTES_PER_NODE: usize = 32;
-const NULL_SPELLINGS: [&str; 5] = ["", "~", "null", "Null", "NULL"];
+/// What `!!` stands for in a tag.
+const STANDARD_TAG_PREFIX: &str = "tag:yaml.org,2002:";
+pub(crate) const NULL_SPELLINGS: [&str; 5] = ["", "~", "null", "Null", "NULL"];
 
 /// A node of the YAML tree, with its source position.
 #[derive(Clone, Debug, PartialEq)]
@@ -141,11 +143,6 @@ fn parse_into(text: &str, roots: &mut Vec<YamlNode>) -> Result<(), YamlError> {
         return Err(YamlError { position: SourcePosition::START, message });
     }
     let text = strip_byte_order_marks(text);
-    // YAML allows a tab between a colon and a plain value, but the parser does not. Retry with a space in
-    // place of the tab, which keeps all source positions unchanged.
-    if text.contains(":\t") && has_syntax_error(&text) {
-        return parse_into(&text.replace(":\t", ": "), roots);
-    }
     // The parser would treat NUL as the end of the file and silently drop the rest.
     if let Some((preceding, _)) = text.split_once('\0') {
         return Err(YamlError {
@@ -153,84 +150,81 @@ fn parse_into(text: &str, roots: &mut Vec<YamlNode>) -> Result<(), YamlError> {
             message: "unexpected NUL character".to_owned(),
         });
     }
-    let lines: Vec<&str> = text.lines().collect();
+
+    build_trees(&text, roots).or_else(|error| {
+        let standard = standardize(&text).ok_or(error)?;
+        roots.clear();
+        build_trees(&standard, roots)
+    })
+}
+
+fn build_trees(text: &str, roots: &mut Vec<YamlNode>) -> Result<(), YamlError> {
     let mut builder = TreeBuilder::default();
-    for event in Parser::new_from_str(&text) {
-        let (event, span) = event.map_err(|error| scan_error(&error, &lines))?;
-        if event == Event::DocumentEnd {
+    for event in new_parser(text) {
+        let (event, span) = event.map_err(|error| scan_error(&error, text))?;
+        if let Event::DocumentEnd { .. } = event {
             roots.extend(builder.root.take().filter(|root| !root.is_null()));
             continue;
         }
-        let mut position = start_position(span);
-        if let Event::Scalar(_, ScalarStyle::Literal | ScalarStyle::Folded, ..) = event {
-            position = block_indicator_position(&lines, position);
-        }
+        let position = event_position(&event, span, text);
         builder.handle_event(event, position)?;
     }
     Ok(())
 }
 
-/// Returns whether `text` has a syntax error. Size limits are not checked.
-pub(crate) fn has_syntax_error(text: &str) -> bool {
-    Parser::new_from_str(text).any(|event| event.is_err())
-}
-
 /// Removes byte order marks at the start of lines. Concatenated files have one per document.
-pub(crate) fn strip_byte_order_marks(text: &str) -> String {
+fn strip_byte_order_marks(text: &str) -> String {
     text.trim_start_matches('\u{feff}').replace("\n\u{feff}", "\n")
 }
 
 /// Classifies a scalar event.
-fn classify_scalar(text: Cow<'_, str>, style: ScalarStyle, tag: Option<&Tag>) -> NodeKind {
-    let is_typed = |tag: &Tag| {
-        tag.is_yaml_core_schema() && matches!(tag.suffix.as_str(), "null" | "bool" | "int" | "float")
+fn classify_scalar(text: &str, style: ScalarStyle, tag: Option<&Tag>) -> NodeKind {
+    let tag_type = tag.map(|tag| tag.suffix_in_namespace(STANDARD_TAG_PREFIX));
+    let plain = match &tag_type {
+        Some(name) => matches!(name.as_deref(), Some("null" | "bool" | "int" | "float")),
+        None => matches!(style, ScalarStyle::Plain { .. }),
     };
-    let plain = tag.map_or(style == ScalarStyle::Plain, is_typed);
-    // The parser reports an omitted value as a borrowed `~`, and a written `~` as an owned string.
-    let spelling: &str = if matches!(text, Cow::Borrowed("~")) { "" } else { &text };
-    let null = NULL_SPELLINGS.into_iter().find(|null| plain && *null == spelling);
-    match null {
+
+    // The parser reports an omitted value as `~`.
+    let spelling = if matches!(style, ScalarStyle::Plain { implicit: true, .. }) { "" } else { text };
+    match NULL_SPELLINGS.into_iter().find(|null| plain && *null == spelling) {
         Some(null) => NodeKind::Null(null),
-        None => {
-            let has_custom_tag = tag.is_some_and(|tag| !tag.is_yaml_core_schema());
-            NodeKind::Scalar { text: text.into_owned(), plain, has_custom_tag }
-        }
+        None => NodeKind::Scalar { text: spelling.to_owned(), plain, has_custom_tag: tag_type == Some(None) },
     }
 }
 
-/// Returns the position of the `|` or `>` indicator of the block scalar whose content starts at
-/// `content_start`. Other YAML parsers report the value at that position.
-fn block_indicator_position(lines: &[&str], content_start: SourcePosition) -> SourcePosition {
-    let preceding = lines.iter().take(content_start.line.saturating_sub(1) as usize).enumerate();
-    let Some((line, header)) = preceding.rev().find(|(_, line)| !line.trim().is_empty()) else {
-        return content_start;
+/// Returns the start of an event. As in other YAML parsers, a block scalar starts at its `|` or `>`.
+fn event_position(event: &Event<'_>, span: Span, text: &str) -> SourcePosition {
+    let start = marker_position(&span.start);
+    let Event::Scalar {
+        style:
+            ScalarStyle::Literal { syntax: Some(syntax), .. } | ScalarStyle::Folded { syntax: Some(syntax), .. },
+        ..
+    } = event
+    else {
+        return start;
     };
-    let is_indicator = |rest: &str| {
-        let after_indicator = rest
-            .strip_prefix(['|', '>'])
-            .map(|rest| rest.trim_start_matches(['+', '-', '1', '2', '3', '4', '5', '6', '7', '8', '9']));
-        after_indicator.is_some_and(|rest| {
-            rest.trim().is_empty() || rest.trim_start().starts_with('#') && rest.starts_with([' ', '\t'])
-        })
-    };
-    let column = header.char_indices().position(|(offset, _)| is_indicator(&header[offset..]));
-    column.map_or(content_start, |column| SourcePosition {
-        line: saturate_u32(line + 1),
-        column: saturate_u32(column + 1),
-    })
+
+    let content_offset = span.start.byte_offset().unwrap_or_default();
+    let header_offset = content_offset.saturating_sub(syntax.header_bytes_before_span as usize);
+    let line_offset = text[..header_offset].rfind(['\n', '\r']).map_or(0, |offset| offset + 1);
+    let header_lines = SourcePosition::after(&text[header_offset..content_offset]).line - 1;
+    SourcePosition {
+        line: start.line - header_lines,
+        ..SourcePosition::after(&text[line_offset..header_offset])
+    }
 }
 
-fn scan_error(error: &ScanError, lines: &[&str]) -> YamlError {
-    let mark = error.marker();
-    let position = SourcePosition { line: saturate_u32(mark.line()), column: saturate_u32(mark.col() + 1) };
+fn scan_error(error: &ScanError, text: &str) -> YamlError {
+    let position = marker_position(error.marker());
 
     // A no-break space looks like a separator but is part of a scalar, so the error may be reported on a later line.
-    let mut preceding = lines.iter().take(mark.line());
-    let message = match preceding.rposition(|line| has_no_break_separator(line)) {
+    let preceding: Vec<&str> = text.lines().take(error.marker().line()).collect();
+    let message = match preceding.into_iter().rposition(has_no_break_separator) {
         Some(index) => {
             format!("line {} has a no-break space (U+00A0) instead of a space: {}", index + 1, error.info())
         }
-        None => error.info().to_owned(),
+        None => error.info(),
     };
     YamlError { position, message }
 }
@@ -242,8 +236,8 @@ fn has_no_break_separator(line: &str) -> bool {
     !content.starts_with('#') && (content.starts_with('\u{a0}') || value.starts_with('\u{a0}'))
 }
 
-fn start_position(span: Span) -> SourcePosition {
-    SourcePosition { line: saturate_u32(span.start.line()), column: saturate_u32(span.start.col() + 1) }
+fn marker_position(marker: &Marker) -> SourcePosition {
+    SourcePosition { line: saturate_u32(marker.line()), column: saturate_u32(marker.col() + 1) }
 }
 
 fn saturate_u32(value: usize) -> u32 {
@@ -275,17 +269,17 @@ struct TreeBuilder {
 impl TreeBuilder {
     fn handle_event(&mut self, event: Event<'_>, position: SourcePosition) -> Result<(), YamlError> {
         match event {
-            Event::Scalar(text, style, anchor, tag) => {
-                let kind = classify_scalar(text, style, tag.as_deref());
+            Event::Scalar { value, style, anchor_id: anchor, tag, .. } => {
+                let kind = classify_scalar(&value, style, tag.as_deref());
                 self.add_node(YamlNode { position, kind }, anchor)
             }
-            Event::SequenceStart(anchor, _) => {
+            Event::SequenceStart { anchor_id: anchor, .. } => {
                 self.open_collection(position, anchor, CollectionContent::List(Vec::new()))
             }
-            Event::MappingStart(anchor, _) => {
+            Event::MappingStart { anchor_id: anchor, .. } => {
                 self.open_collection(position, anchor, CollectionContent::Map(Vec::new(), None))
             }
-            Event::SequenceEnd | Event::MappingEnd => {
+            Event::SequenceEnd { .. } | Event::MappingEnd { .. } => {
                 let Some(OpenCollection { position, anchor, content }) = self.open.pop() else {
                     return Ok(());
                 };
@@ -295,7 +289,7 @@ impl TreeBuilder {
                 };
                 self.add_node(YamlNode { position, kind }, anchor)
             }
-            Event::Alias(anchor) => {
+            Event::Alias { anchor_id: anchor, .. } => {
                 let Some(node) = self.anchors.get(&anchor) else {
                     let message = "an alias cannot appear inside the node that it refers to".to_owned();
                     return Err(YamlError { position, message });
@@ -335,13 +329,11 @@ impl TreeBuilder {
     /// Counts `nodes` toward [`MAX_NODES`]. Call this before copying nodes, so that the limit bounds memory.
     fn count_nodes(&mut self, nodes: usize, position: SourcePosition) -> Result<(), YamlError> {
         self.node_count += nodes;
-        match self.node_count > MAX_NODES {
-            true => Err(YamlError {
-                position,
-                message: format!("file has more than {MAX_NODES} values; split the file"),
-            }),
-            false => Ok(()),
+        if self.node_count > MAX_NODES {
+            let message = format!("file has more than {MAX_NODES} values; split the file");
+            return Err(YamlError { position, message });
         }
+        Ok(())
     }
 
     fn add_node(&mut self, node: YamlNode, anchor: usize) -> Result<(), YamlError> {
