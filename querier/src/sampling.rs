@@ -15,7 +15,7 @@ use tricord_model::{Seq, ShardId, Tenant};
 use tricord_querier_execution::sample::{RuleStats, SamplingResult, evaluate_rules};
 use tricord_replication::ReplicaRole;
 use tricord_runtime::{Shutdown, blocking, now_ms};
-use tricord_storage::traces::{EmptyRangeCache, RandomnessSource, SAMPLING_REACH_MS, SamplingRange};
+use tricord_storage::traces::{EmptyRangeCache, SAMPLING_REACH_MS, SamplingRange};
 use tricord_storage::{self as storage, ExpiryTarget};
 use tricord_traceql::sampling::SamplingRules;
 
@@ -188,7 +188,6 @@ fn evaluate_range(
     let pins = store.pins(shard, tenant, range)?;
     let rules = rules.with_pins(pins.iter().map(|(pin_range, query)| (to_ns_range(*pin_range), &**query)));
 
-    let sources = [RandomnessSource::IdSuffix, RandomnessSource::IdHash];
-    let result = evaluate_rules(&reader, &rules, to_ns_range(range), &sources, &AtomicBool::new(false))?;
+    let result = evaluate_rules(&reader, &rules, to_ns_range(range), &AtomicBool::new(false))?;
     Ok((change_seq, result))
 }

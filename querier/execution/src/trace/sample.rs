@@ -171,7 +171,7 @@ fn merge_head_sampling(known: Option<HeadSampling>, record: &SpanRecord) -> Head
 }
 
 /// Evaluates `rules` on every trace that has spans in `range` (inclusive, in nanoseconds). The decisions of
-/// earlier ranges must have been applied. The choice among `sources` affects only the size of the decision.
+/// earlier ranges must have been applied.
 ///
 /// # Errors
 /// Returns [`storage::Error`] if stored data is corrupt, or [`storage::Error::Cancelled`] if `cancelled` is
@@ -180,7 +180,6 @@ pub fn evaluate_rules(
     reader: &StoreReader,
     rules: &SamplingRules,
     range: (u64, u64),
-    sources: &[RandomnessSource],
     cancelled: &AtomicBool,
 ) -> Result<SamplingResult, storage::Error> {
     let source: &dyn SpanReader = reader;
@@ -193,7 +192,7 @@ pub fn evaluate_rules(
         rules,
         default_threshold,
         start_ns: range.0,
-        explicit_weights: sources.iter().map(|source| (*source, Vec::new())).collect(),
+        explicit_weights: [RandomnessSource::IdSuffix, RandomnessSource::IdHash].map(|source| (source, Vec::new())).into(),
         has_dropped_traces: false,
         rule_stats: BTreeMap::new(),
     };

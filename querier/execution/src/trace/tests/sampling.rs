@@ -3,7 +3,7 @@
 use tricord_fragment::trace::TraceById;
 use tricord_model::time_units::{DAY_MS, HOUR_MS};
 use tricord_model::{DeletionSpec, Tenant};
-use tricord_storage::traces::{RandomnessSource, SamplingRange};
+use tricord_storage::traces::SamplingRange;
 use tricord_traceql::sampling::{SamplingRule, SamplingRuleConfig, SamplingRules};
 
 use super::super::by_id;
@@ -52,9 +52,8 @@ fn sample(node: &TestShard, range: SamplingRange, default_keep: f64) {
         .with_pins(pins.iter().map(|(pin_range, query)| (to_ns(*pin_range), query.as_str())));
 
     let change_seq = store.last_change_seq(SHARD, range).unwrap();
-    let sources = [RandomnessSource::IdSuffix, RandomnessSource::IdHash];
     let result =
-        evaluate_rules(&node.reader(), &rules, to_ns(range), &sources, &AtomicBool::new(false)).unwrap();
+        evaluate_rules(&node.reader(), &rules, to_ns(range), &AtomicBool::new(false)).unwrap();
     let validated = store.validate_sampling(SHARD, &tenant, (range, change_seq), result.decision.unwrap());
     node.append(SHARD, validated.unwrap());
 }
