@@ -106,7 +106,7 @@ async fn show(name: &str, status: &StatusOptions, overrides: &dyn ServerConfig) 
         let rows: Vec<Vec<String>> = figures.burn_rates.iter().map(burn_rate_row).collect();
         sections.push(table::render(&BURN_RATE_HEADERS, &rows));
     }
-    sections.push(serde_yaml_ng::to_string(&slo.definition)?);
+    sections.push(tricord_yaml::to_string(&slo.definition)?);
 
     status.options.print(&response, sections.join("\n"))
 }
@@ -124,7 +124,7 @@ async fn delete(name: &str, options: &ReportOptions, overrides: &dyn ServerConfi
     let (slo, response) = options.client.api_client(overrides)?.call(request).await?;
 
     stderr::print(&format!("Deleted SLO {name}. To restore it, pass its definition to `tricord slo set`.\n"));
-    response.print(options.json, serde_yaml_ng::to_string(&slo.definition)?)
+    response.print(options.json, tricord_yaml::to_string(&slo.definition)?)
 }
 
 fn render_slos(slos: &[Slo]) -> String {

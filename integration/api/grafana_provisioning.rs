@@ -47,7 +47,7 @@ async fn write_linked_signals(client: &TestClient) -> Result<()> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn provisioned_data_sources_and_links_work() -> Result<()> {
-    let file: Value = serde_yaml_ng::from_str(PROVISIONING)?;
+    let file: Value = tricord_yaml::from_str(PROVISIONING)?;
     let sources = file["datasources"].as_array().context("no data sources")?;
     let tricord = SingleProcess::start(BINARY).await?;
     let client = tricord.client();

@@ -239,7 +239,7 @@ const ROOT_SUBCRATES: &[(&str, &[&str])] = &[
             "yaml",
         ],
     ),
-    ("sessions", &["api", "auth", "metadata-client", "model", "proxy", "runtime", "wire"]),
+    ("sessions", &["api", "auth", "metadata-client", "model", "proxy", "runtime", "wire", "yaml"]),
     (
         "stored-config",
         &[
@@ -252,6 +252,7 @@ const ROOT_SUBCRATES: &[(&str, &[&str])] = &[
             "notifications",
             "runtime",
             "scrape-targets",
+            "yaml",
         ],
     ),
     (

@@ -6,8 +6,7 @@ use std::fmt::Write;
 
 use anyhow::{Context, Result, ensure};
 use jiff::Timestamp;
-use serde_json::Value;
-use serde_yaml_ng::Value as Yaml;
+use serde_json::{Value, json};
 use tricord_testkit::{SingleProcess, SpanKind, TestClient, TestSpan, eventually, now_ns, resource_spans};
 
 use super::real_alertmanager::RealAlertmanager;
@@ -36,15 +35,11 @@ fn string_value(value: &Value) -> String {
 
 /// Returns the shipped configuration with a webhook receiver and short group waits.
 fn alertmanager_config(url: &str) -> Result<String> {
-    let mut shipped: Yaml = serde_yaml_ng::from_str(SHIPPED_CONFIG)?;
-    let webhook = format!("webhook_configs: [{{ url: '{url}', send_resolved: false }}]");
-    let webhook: BTreeMap<String, Yaml> = serde_yaml_ng::from_str(&webhook)?;
-    let receiver = shipped["receivers"][0].as_mapping_mut().context("no receiver")?;
-    receiver.extend(webhook.into_iter().map(|(name, value)| (name.into(), value)));
-    let waits: BTreeMap<String, Yaml> = serde_yaml_ng::from_str("{ group_wait: 5s, group_interval: 5s }")?;
-    let route = shipped["route"].as_mapping_mut().context("no route")?;
-    route.extend(waits.into_iter().map(|(name, value)| (name.into(), value)));
-    Ok(serde_yaml_ng::to_string(&shipped)?)
+    let mut shipped: Value = tricord_yaml::from_str(SHIPPED_CONFIG)?;
+    shipped["receivers"][0]["webhook_configs"] = json!([{ "url": url, "send_resolved": false }]);
+    shipped["route"]["group_wait"] = "5s".into();
+    shipped["route"]["group_interval"] = "5s".into();
+    Ok(tricord_yaml::to_string(&shipped)?)
 }
 
 /// Sends traces that call `services` in order. The last service fails, and the error propagates to all its

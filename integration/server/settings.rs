@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::{Command, Output};
 
-use serde_yaml_ng::Value;
+use serde_json::Value;
 
 use crate::BINARY;
 
@@ -60,18 +60,17 @@ fn flatten_settings(yaml: &str) -> BTreeMap<String, String> {
         let is_section = !["retention_classes", "ingester.limits.tenants"].contains(&prefix);
         let text = |value: &Value| match value {
             Value::String(text) => text.clone(),
-            value => serde_yaml_ng::to_string(value).unwrap().trim().to_owned(),
+            value => tricord_yaml::to_string(value).unwrap().trim().to_owned(),
         };
         let text = match value {
-            Value::Mapping(fields) if is_section => {
+            Value::Object(fields) if is_section => {
                 for (name, value) in fields {
-                    let name = name.as_str().unwrap();
                     let path = if prefix.is_empty() { name.to_owned() } else { format!("{prefix}.{name}") };
                     walk(&path, value, settings);
                 }
                 return;
             }
-            Value::Sequence(values) if !values.iter().any(Value::is_mapping) => {
+            Value::Array(values) if !values.iter().any(Value::is_object) => {
                 values.iter().map(text).collect::<Vec<_>>().join(",")
             }
             value => text(value),
@@ -79,7 +78,7 @@ fn flatten_settings(yaml: &str) -> BTreeMap<String, String> {
         settings.insert(prefix.to_owned(), text);
     }
     let mut settings = BTreeMap::new();
-    walk("", &serde_yaml_ng::from_str(yaml).unwrap(), &mut settings);
+    walk("", &tricord_yaml::from_str(yaml).unwrap(), &mut settings);
     settings
 }
 

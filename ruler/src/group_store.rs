@@ -331,7 +331,7 @@ impl GroupStore for ClusterGroupStore {
             return Err(GroupStoreError::ReadOnly(text));
         }
 
-        let text = group.map(|group| serde_yaml_ng::to_string(&group)).transpose();
+        let text = group.map(|group| tricord_yaml::to_string(&group)).transpose();
         let text = text.map_err(|error| GroupStoreError::Rejected(error.to_string()))?;
         let expected = self.expected_revision(&key, precondition).await?;
         let result =

@@ -40,7 +40,7 @@ impl fmt::Display for GroupKey {
 /// Returns the entity tag of a group.
 pub(crate) fn group_etag(group: &RuleGroup) -> ETag {
     // Serializing cannot fail, because the group was parsed from YAML.
-    ETag::from_content(serde_yaml_ng::to_string(group).unwrap_or_default().as_bytes())
+    ETag::from_content(tricord_yaml::to_string(group).unwrap_or_default().as_bytes())
 }
 
 /// Rule groups by key.

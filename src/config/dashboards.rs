@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail, ensure};
+use tricord_model::text::decode_text;
 use tricord_model::Tenant;
 use tricord_proxy::{DashboardDocument, ProvisionedDashboard};
 use xxhash_rust::xxh3::xxh3_64;
@@ -63,7 +64,7 @@ fn add_dashboard(
     path: &Path,
     content: &Result<Vec<u8>, String>,
 ) -> Result<()> {
-    let text = tricord_yaml::decode(content.as_ref().map_err(|reason| anyhow::anyhow!("{reason}"))?)?;
+    let text = decode_text(content.as_ref().map_err(|reason| anyhow::anyhow!("{reason}"))?)?;
     let default_uid = format!("{:016x}", xxh3_64(path.as_os_str().as_encoded_bytes()));
     let document = DashboardDocument::parse(&text, &default_uid)?;
 

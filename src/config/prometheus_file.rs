@@ -14,6 +14,7 @@ use anyhow::{Context, Error, Result, bail};
 use flate2::read::MultiGzDecoder;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use tricord_model::text::decode_text;
 use tricord_http_client::redact_value;
 use tricord_ingester::ScrapeConfig;
 use tricord_model::{HumanDuration, Tenant};
@@ -130,7 +131,7 @@ impl PrometheusText {
         let bytes = file::read_large(path)?;
         let mut text = match bytes.starts_with(&GZIP_MAGIC) {
             true => file::read_rule_text(MultiGzDecoder::new(bytes.as_slice())).context("gzip")?,
-            false => tricord_yaml::decode(&bytes)?,
+            false => decode_text(&bytes)?.into_owned(),
         };
         if text.trim().is_empty() {
             // The file may be in the middle of being rewritten, so do not treat it as "no jobs".

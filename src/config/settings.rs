@@ -323,7 +323,7 @@ impl Settings {
 
     /// Serializes the settings as YAML that can be loaded as a settings file.
     pub fn to_yaml(&self) -> Result<String> {
-        Ok(serde_yaml_ng::to_string(self)?)
+        Ok(tricord_yaml::to_string(self)?)
     }
 }
 

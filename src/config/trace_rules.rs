@@ -12,7 +12,7 @@ use crate::config::file::{self, WatchedFile};
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct RawTraceRules {
-    rules: Vec<serde_yaml_ng::Value>,
+    rules: Vec<serde_json::Value>,
     #[serde(default)]
     dry_run: bool,
     #[serde(default)]
@@ -41,13 +41,13 @@ fn deserialize_null_as_empty<'de, D: serde::Deserializer<'de>>(
 /// Parses and validates the YAML text of the trace rules.
 fn parse_trace_rules(text: &str) -> Result<TraceRules> {
     let RawTraceRules { rules, dry_run, sampled_by_senders } = tricord_yaml::from_str(text)?;
-    let rule = |(index, rule): (usize, serde_yaml_ng::Value)| {
+    let rule = |(index, rule): (usize, serde_json::Value)| {
         let name = match rule.get("name").and_then(|name| name.as_str()) {
             Some(name) => format!("rule {name:?}"),
             None => format!("rule {}", index + 1),
         };
         let convert = || -> Result<TraceRule> {
-            let RawTraceRule { name, tenants, matching, keep } = serde_yaml_ng::from_value(rule)?;
+            let RawTraceRule { name, tenants, matching, keep } = serde_json::from_value(rule)?;
             Ok(TraceRule { name, tenants, matching, keep })
         };
         convert().map_err(|error| {

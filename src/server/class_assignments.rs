@@ -192,7 +192,7 @@ mod tests {
         }
 
         for limits in starts {
-            settings.ingester.limits = serde_yaml_ng::from_str(limits).unwrap();
+            settings.ingester.limits = tricord_yaml::from_str(limits).unwrap();
             sync_data_dir(&mut settings).unwrap();
         }
 

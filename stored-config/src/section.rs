@@ -104,5 +104,5 @@ pub(crate) fn require_decrypted(entries: &[DecryptedEntry]) -> Result<(), Error>
 }
 
 pub(crate) fn to_yaml(config: &Value) -> String {
-    serde_yaml_ng::to_string(config).unwrap_or_default()
+    tricord_yaml::to_string(config).unwrap_or_default()
 }

@@ -4,7 +4,6 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, Result, ensure};
 use reqwest::Method;
-use serde::Deserialize;
 use serde_json::{Value, json};
 use tricord_testkit::{START_TIMEOUT, TestProcess, eventually, free_ports, http_client_builder};
 
@@ -86,9 +85,8 @@ impl ControlPlane {
 
     /// Creates or updates the objects in a YAML stream, including their status.
     pub(crate) async fn apply(&self, yaml: &str) -> Result<()> {
-        let objects = serde_yaml_ng::Deserializer::from_str(yaml).map(Value::deserialize);
-        let objects = objects.collect::<Result<Vec<Value>, _>>()?;
-        for object in objects {
+        for document in yaml.split("\n---\n") {
+            let object: Value = tricord_yaml::from_str(document)?;
             let path = object_path(&object).context("incomplete object")?;
             let subresources: &[&str] = if object["status"].is_null() { &[""] } else { &["", "/status"] };
             for subresource in subresources {

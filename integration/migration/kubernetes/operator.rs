@@ -94,7 +94,7 @@ impl Fixture {
             "apiVersion": "monitoring.coreos.com/v1",
             "kind": kind,
             "metadata": {"namespace": namespace, "name": name, "labels": {"name": name}},
-            "spec": serde_yaml_ng::from_str::<Value>(&spec.replace("LOCAL", &local))?,
+            "spec": tricord_yaml::from_str::<Value>(&spec.replace("LOCAL", &local))?,
         });
         let text = object.to_string();
         // A new definition is not served immediately.

@@ -91,7 +91,7 @@ fn bodies_by_group(server: &ComparedServer, name: &str) -> Value {
 async fn webhook_bodies_equal_those_of_alertmanager() -> Result<()> {
     // The YAML parser expects tags for enums, so the steps are converted through JSON.
     let scenarios: BTreeMap<String, Vec<ScenarioStep>> =
-        serde_json::from_value(serde_yaml_ng::from_str(SCENARIOS)?)?;
+        serde_json::from_value(tricord_yaml::from_str(SCENARIOS)?)?;
     let servers = ServerPair::start().await?;
     let mut runs = Vec::new();
     for (product, server) in [("Tricord", &servers.ours), ("Alertmanager", &servers.theirs)] {

@@ -50,11 +50,11 @@ fn inline_example(page: &str, prefix: &str) -> Result<String> {
 
 /// Starts a server with the manual's trace and log retention rules, and its ingestion rules that drop records.
 async fn start_server(dir: &std::path::Path) -> Result<SingleProcess> {
-    let file: Value = serde_yaml_ng::from_str(&example("yaml", PROCESSING, "action: drop")?)?;
+    let file: Value = tricord_yaml::from_str(&example("yaml", PROCESSING, "action: drop")?)?;
     let mut rules = file["rules"].as_array().context("the example has no rules")?.clone();
     rules.retain(|rule| rule["action"] == "drop" || rule["action"]["keep"].is_number());
 
-    let mut settings: Value = serde_yaml_ng::from_str(&example("yaml", RETENTION, "retention_logs")?)?;
+    let mut settings: Value = tricord_yaml::from_str(&example("yaml", RETENTION, "retention_logs")?)?;
     let exemption = inline_example(REFERENCE, "{service_name!=")?;
     let retention_rules = settings["retention_logs"].as_array_mut().context("the example has no rules")?;
     retention_rules.push(json!({"selector": exemption, "period": "3d", "tenant": "bank"}));

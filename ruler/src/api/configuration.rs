@@ -14,6 +14,7 @@ use axum::response::{IntoResponse, Response};
 use axum::{Json, Router};
 use serde::Serialize;
 use serde_json::json;
+use tricord_model::text::decode_text;
 use tricord_api::{BindEndpoint, routes};
 use tricord_metadata_client::Precondition;
 use tricord_model::{HumanDuration, Tenant};
@@ -125,7 +126,7 @@ fn request_tenant(headers: &HeaderMap) -> Result<Tenant, PlainTextError> {
 }
 
 fn yaml_response(value: &impl Serialize) -> Result<Response, PlainTextError> {
-    let text = serde_yaml_ng::to_string(value)
+    let text = tricord_yaml::to_string(value)
         .map_err(|error| (StatusCode::INTERNAL_SERVER_ERROR, format!("{error}\n")))?;
     Ok(([(header::CONTENT_TYPE, "application/yaml")], text).into_response())
 }
@@ -279,7 +280,7 @@ async fn post_group(
     })?;
 
     let text =
-        tricord_yaml::decode(&body).map_err(|error| (StatusCode::BAD_REQUEST, format!("{error}\n")))?;
+        decode_text(&body).map_err(|error| (StatusCode::BAD_REQUEST, format!("{error}\n")))?.into_owned();
     let parse = move || parse_group(&text, api.flavor);
     let mut group = tricord_runtime::blocking(parse)
         .await

@@ -89,7 +89,7 @@ mod tests {
             ("[{tenants: ['*'], rights: [write]}]", false),
             ("[{tenants: ['*'], rights: [write]}, {tenants: [shop], rights: [read, admin]}]", false),
         ] {
-            let parsed: Vec<Permissions> = serde_yaml_ng::from_str(grants).unwrap();
+            let parsed: Vec<Permissions> = tricord_yaml::from_str(grants).unwrap();
             assert_eq!(ClientIdentity::from_grants(None, &parsed).can_list_tenants, expected, "{grants}");
         }
     }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use anyhow::{Context, Result, bail};
-use serde_yaml_ng::Value;
+use serde_json::Value;
 use tricord_api::types::agents::PolicySpec;
 use tricord_cli::{on_call, table};
 use tricord_correlation::EntityDefinitions;
@@ -141,10 +141,10 @@ fn recognize(path: &Path, text: &str) -> FileKind {
     // Prometheus has `rule_files` too.
     let mut sections = settings::all().iter().map(|setting| setting.section().unwrap_or(&setting.path));
     match &root {
-        Value::Sequence(_) if root[0].get("targets").is_some() => FileKind::Targets,
-        Value::Sequence(_) => FileKind::WriteRules,
+        Value::Array(_) if root[0].get("targets").is_some() => FileKind::Targets,
+        Value::Array(_) => FileKind::WriteRules,
         _ if root["rules"][0].get("keep").is_some() || has_key("sampled_by_senders") => FileKind::TraceRules,
-        _ if root["rules"].is_sequence() => FileKind::LogRules,
+        _ if root["rules"].is_array() => FileKind::LogRules,
         _ if sections.any(|section| section != "rule_files" && has_key(section)) => FileKind::Settings,
         _ => FileKind::Prometheus,
     }

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use anyhow::{Context, Result, bail};
 use clap::Args;
 use serde::{Deserialize, Serialize};
-use serde_yaml_ng::Value;
+use serde_json::Value;
 use tricord_cli::{stderr, table};
 use tricord_metadata_client::{ClusterHandle, convert};
 use tricord_model::LimitOverrides;
@@ -64,7 +64,7 @@ fn from_mimir_limits(mimir_limits: &BTreeMap<String, Value>) -> Result<(LimitOve
             continue;
         };
         let number = value.as_f64().filter(|number| *number >= 0.0);
-        let Some(number) = number else { bail!("{name}: {value:?} is not a non-negative number") };
+        let Some(number) = number else { bail!("{name}: {value} is not a non-negative number") };
         // Mimir allows fractional rates.
         known.insert((*tricord_name).to_owned(), (number.ceil() as u64).into());
     }
@@ -116,7 +116,7 @@ pub(super) async fn export(cluster: &ClusterHandle, arguments: &ExportArguments)
         (entry.tenant, to_mimir_limits(&limits))
     };
     let overrides = limits.into_iter().map(convert_entry).filter(|(_, limits)| !limits.is_empty()).collect();
-    table::print(&serde_yaml_ng::to_string(&OverridesFile { overrides })?)
+    table::print(&tricord_yaml::to_string(&OverridesFile { overrides })?)
 }
 
 /// Validates an overrides file.
@@ -144,8 +144,8 @@ mod tests {
         );
         assert_eq!(from_mimir_limits(&to_mimir_limits(&limits)).unwrap(), (limits, vec![]));
 
-        let all = LimitOverrides::NAMES.iter().map(|name| ((*name).to_owned(), serde_json::Value::from(7)));
-        let all: LimitOverrides = serde_json::from_value(serde_json::Value::Object(all.collect())).unwrap();
+        let all = LimitOverrides::NAMES.iter().map(|name| ((*name).to_owned(), Value::from(7)));
+        let all: LimitOverrides = serde_json::from_value(Value::Object(all.collect())).unwrap();
         assert_eq!(from_mimir_limits(&to_mimir_limits(&all)).unwrap(), (all, vec![]));
 
         let invalid = BTreeMap::from([("ingestion_rate".to_owned(), Value::from("many"))]);

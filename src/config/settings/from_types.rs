@@ -9,7 +9,7 @@ use std::sync::LazyLock;
 use anyhow::{Result, bail};
 use schemars::generate::SchemaSettings;
 use serde_json::Value;
-use serde_yaml_ng::{Mapping, Value as Yaml};
+use tricord_yaml::OrderedValue;
 
 use super::Settings;
 
@@ -84,7 +84,7 @@ impl SettingSpec {
         match &self.default {
             // A byte count may use any YAML integer notation.
             Value::String(_) if self.value_name == "BYTES" => {
-                Ok(serde_yaml_ng::from_str::<u64>(text).map_or_else(|_| text.into(), Value::from))
+                Ok(tricord_yaml::from_str::<u64>(text).map_or_else(|_| text.into(), Value::from))
             }
             Value::String(_) => Ok(text.into()),
             // A list of strings is comma-separated and needs no YAML syntax.
@@ -109,7 +109,8 @@ pub(crate) fn all() -> &'static [SettingSpec] {
         let schema = inline.into_generator().into_root_schema_for::<Settings>().to_value();
         let mut settings = Vec::new();
         // Iterate over the serialized defaults, because the schema does not preserve field order.
-        if let Ok(Yaml::Mapping(defaults)) = serde_yaml_ng::to_value(Settings::default()) {
+        let defaults = serde_json::to_string(&Settings::default()).and_then(|json| serde_json::from_str(&json));
+        if let Ok(OrderedValue::Map(defaults)) = defaults {
             collect_settings(defaults, &schema, "", &mut settings);
         }
         settings
@@ -117,12 +118,12 @@ pub(crate) fn all() -> &'static [SettingSpec] {
     &ALL
 }
 
-fn collect_settings(defaults: Mapping, schema: &Value, prefix: &str, settings: &mut Vec<SettingSpec>) {
+fn collect_settings(defaults: impl IntoIterator<Item = (String, OrderedValue)>, schema: &Value, prefix: &str, settings: &mut Vec<SettingSpec>) {
     for (name, default) in defaults {
-        let name = name.as_str().unwrap_or_default();
-        let (path, schema) = (format!("{prefix}{name}"), &schema["properties"][name]);
+        let path = format!("{prefix}{name}");
+        let schema = &schema["properties"][&name];
         match default {
-            Yaml::Mapping(inner) if schema["properties"].is_object() => {
+            OrderedValue::Map(inner) if schema["properties"].is_object() => {
                 collect_settings(inner, schema, &format!("{path}."), settings);
             }
             default => settings.push(build_setting(path, default, schema)),
@@ -130,7 +131,7 @@ fn collect_settings(defaults: Mapping, schema: &Value, prefix: &str, settings: &
     }
 }
 
-fn build_setting(path: String, default: Yaml, schema: &Value) -> SettingSpec {
+fn build_setting(path: String, default: OrderedValue, schema: &Value) -> SettingSpec {
     let text = |name: &str| schema[name].as_str().map(str::to_owned);
     let default = serde_json::to_value(default).unwrap_or_default();
     let is_number = default.is_number() || default.is_null();

@@ -7,6 +7,7 @@ use std::path::Path;
 use anyhow::{Context, Result, bail};
 use serde_json::{Map, Value};
 use serde_path_to_error::Segment;
+use tricord_model::text::decode_text;
 use tricord_runtime::redact_url;
 
 use super::Settings;
@@ -27,7 +28,7 @@ pub fn load(sources: &SettingsSources<'_>) -> Result<Settings> {
     let mut merged = Value::Object(Map::new());
     let mut file_text = String::new();
     if let Some(path) = sources.file {
-        let read_file = || anyhow::Ok(tricord_yaml::decode(&std::fs::read(path)?)?);
+        let read_file = || anyhow::Ok(decode_text(&std::fs::read(path)?)?.into_owned());
         file_text = read_file().with_context(|| format!("cannot read settings file {}", path.display()))?;
         merged = parse_file(path, &file_text)?;
     }

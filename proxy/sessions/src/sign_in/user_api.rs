@@ -229,7 +229,7 @@ async fn list(
     let permissions =
         users.iter().map(|user| (&user.name, json!({"tenants": user.tenants, "rights": user.role.rights()})));
     let export =
-        serde_yaml_ng::to_string(&json!({"users": BTreeMap::from_iter(permissions)})).unwrap_or_default();
+        tricord_yaml::to_string(&json!({"users": BTreeMap::from_iter(permissions)})).unwrap_or_default();
 
     let sign_in = api.sign_in_source();
     let anonymous_writes = match sign_in {

@@ -142,7 +142,7 @@ impl AlertmanagerConfig {
             time_intervals: file.mute_time_intervals.iter().chain(&file.time_intervals).collect(),
             receivers: receivers.keys().map(|name| [("name", name.as_str())].into()).collect(),
         };
-        let redacted_yaml = serde_yaml_ng::to_string(&redacted).map_err(|error| vec![error.to_string()])?;
+        let redacted_yaml = tricord_yaml::to_string(&redacted).map_err(|error| vec![error.to_string()])?;
         Ok(Self {
             routes,
             inhibit_rules: file.inhibit_rules,

@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use serde_yaml_ng::Value;
+use serde::Deserialize;
+use tricord_yaml::OrderedValue;
 
 use crate::digest::hex_digest;
 
@@ -16,9 +17,8 @@ pub(crate) struct IntegrationFingerprints(HashMap<String, BTreeMap<String, Strin
 impl IntegrationFingerprints {
     /// Reads an Alertmanager file. The caller validates it.
     pub(super) fn new(text: &str) -> Self {
-        let file: Value = tricord_yaml::from_str(text).unwrap_or_default();
-        let receivers = file["receivers"].as_sequence().into_iter().flatten();
-        Self(receivers.filter_map(read_receiver).collect())
+        let file: ReceiverList = tricord_yaml::from_str(text).unwrap_or_default();
+        Self(file.receivers.iter().filter_map(read_receiver).collect())
     }
 
     /// Adds the fingerprints that `other` has for `receiver`, under the name `new_name`.
@@ -38,14 +38,23 @@ impl IntegrationFingerprints {
     }
 }
 
-fn read_receiver(receiver: &Value) -> Option<(String, BTreeMap<String, String>)> {
+/// The receivers of an Alertmanager file. The order of an integration's keys is part of its stored fingerprint.
+#[derive(Default, Deserialize)]
+struct ReceiverList {
+    receivers: Vec<OrderedValue>,
+}
+
+fn read_receiver(receiver: &OrderedValue) -> Option<(String, BTreeMap<String, String>)> {
+    let OrderedValue::Map(fields) = receiver else { return None };
+    let OrderedValue::Scalar(name) = fields.get("name")? else { return None };
+
     let mut fingerprints = BTreeMap::new();
-    for (key, list) in receiver.as_mapping()? {
-        let Some(kind) = key.as_str()?.strip_suffix("_configs") else { continue };
-        for (index, settings) in list.as_sequence().into_iter().flatten().enumerate() {
+    for (key, list) in fields {
+        let (Some(kind), OrderedValue::List(list)) = (key.strip_suffix("_configs"), list) else { continue };
+        for (index, settings) in list.iter().enumerate() {
             fingerprints.insert(format!("{kind}[{index}]"), hex_digest(settings, FINGERPRINT_BYTES));
         }
     }
 
-    Some((receiver["name"].as_str()?.to_owned(), fingerprints))
+    Some((name.as_str()?.to_owned(), fingerprints))
 }

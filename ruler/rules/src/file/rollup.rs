@@ -260,7 +260,7 @@ mod tests {
         let group = RuleGroup::parse(text).unwrap();
         let ids: Vec<String> = group.scheduled_rules.iter().map(|rule| rule.id()).collect();
         assert_eq!(ids, ["rollup:a", "rollup:b", "rollup:c", "rollup:d", "table:d"]);
-        assert_eq!(RuleGroup::parse(&serde_yaml_ng::to_string(&group).unwrap()).unwrap(), group);
+        assert_eq!(RuleGroup::parse(&tricord_yaml::to_string(&group).unwrap()).unwrap(), group);
     }
 
     #[test]

@@ -86,7 +86,7 @@ mod tests {
         let group = RuleGroup::parse(text).unwrap();
         let summary: Vec<_> = group.scheduled_rules.iter().map(|rule| (rule.id(), rule.delay_ms)).collect();
         assert_eq!(summary, [("table:t".to_owned(), 300_000), ("metrics:shop:t".to_owned(), 0)]);
-        assert_eq!(RuleGroup::parse(&serde_yaml_ng::to_string(&group).unwrap()).unwrap(), group);
+        assert_eq!(RuleGroup::parse(&tricord_yaml::to_string(&group).unwrap()).unwrap(), group);
     }
 
     #[test]

@@ -102,7 +102,7 @@ fn group_round_trips_through_yaml() {
     assert_eq!((group.interval_ms, group.query_offset_ms), (Some(5_400_000), Some(30_000)));
     assert_eq!(group.rules[0].labels["team"], "b");
     assert_eq!(group.rules[1].labels["team"], "a");
-    let serialized = serde_yaml_ng::to_string(&group).unwrap();
+    let serialized = tricord_yaml::to_string(&group).unwrap();
     assert_eq!(serialized.trim(), GROUP_WITH_ALL_FIELDS.trim());
     assert_eq!(RuleGroup::parse(&serialized), Ok(group.clone()));
 }
@@ -111,7 +111,7 @@ fn group_round_trips_through_yaml() {
 fn round_trip_through_api_client_preserves_languages() {
     let text = format!("{GROUP_WITH_ALL_FIELDS}- record: lines\n  expr: rate({{app=\"shop\"}}[5m])\n");
     let group = RuleGroup::parse(&text).unwrap();
-    let serialized = serde_yaml_ng::to_string(&group.for_api_clients()).unwrap();
+    let serialized = tricord_yaml::to_string(&group.for_api_clients()).unwrap();
     assert!(!serialized.contains("language"), "{serialized}");
     let mut returned = RuleGroup::parse(&serialized).unwrap();
     assert!(returned.labels.is_empty());
@@ -121,7 +121,7 @@ fn round_trip_through_api_client_preserves_languages() {
     assert_ne!(languages(&returned), languages(&group));
     returned.inherit_languages(&group);
     assert_eq!(languages(&returned), languages(&group));
-    assert_eq!(RuleGroup::parse(&serde_yaml_ng::to_string(&returned).unwrap()), Ok(returned.clone()));
+    assert_eq!(RuleGroup::parse(&tricord_yaml::to_string(&returned).unwrap()), Ok(returned.clone()));
     // An explicit language takes precedence over the previous one.
     let mut explicit =
         RuleGroup::parse(&format!("{serialized}language: promql\n").replace(" |= \"error\"", "")).unwrap();
@@ -216,5 +216,5 @@ fn preferring_logql_changes_only_new_ambiguous_rules() {
     group.prefer_logql();
     let languages: Vec<_> = group.rules.iter().map(|rule| rule.expression.language()).collect();
     assert_eq!(languages, [QueryLanguage::PromQl, QueryLanguage::PromQl, QueryLanguage::LogQl]);
-    assert_eq!(RuleGroup::parse(&serde_yaml_ng::to_string(&group).unwrap()), Ok(group));
+    assert_eq!(RuleGroup::parse(&tricord_yaml::to_string(&group).unwrap()), Ok(group));
 }

@@ -53,7 +53,7 @@ fn oidc() -> OidcValidator {
     let config = "issuer: https://id.example\naudience: tricord\nsign_in: {client_id: ui}\ngrants:\n  \
         - {claim: groups, value: shop, tenants: [shop], rights: [read, write]}\n  \
         - {claim: realm_access.roles, value: sre, tenants: ['*'], rights: [read]}";
-    OidcValidator::new(serde_yaml_ng::from_str(config).unwrap()).unwrap()
+    OidcValidator::new(tricord_yaml::from_str(config).unwrap()).unwrap()
 }
 
 async fn authorize(
