@@ -314,9 +314,10 @@ async fn start_roles(
 
     let mut routes = Router::new();
     let otlp_ports = ingester_listeners.as_ref().map(otlp_ports).transpose()?;
-    let ingester = match role.has_ingester() {
-        true => start_ingester(process, &cluster, ingester_listeners, files.log_rules, &mut routes),
-        false => self_monitoring::internal_ingester(process, cluster.clone()),
+    let ingester = if role.has_ingester() {
+        start_ingester(process, &cluster, ingester_listeners, files.log_rules, &mut routes)
+    } else {
+        self_monitoring::internal_ingester(process, cluster.clone())
     };
     if role.has_ingester() {
         kafka::start(files.kafka, process, &ingester);
@@ -451,9 +452,10 @@ fn start_ingester(
 
     *routes = std::mem::take(routes).merge(tricord_ingester::router(ingester.clone()));
     let cluster_for_check = cluster.clone();
-    process.health.add_check("shard map", move || match cluster_for_check.map().is_placed() {
-        true => Ok(()),
-        false => {
+    process.health.add_check("shard map", move || {
+        if cluster_for_check.map().is_placed() {
+            Ok(())
+        } else {
             Err("not every shard has a primary; check that the cluster exists (`tricord cluster init`) \
                  and that its data nodes are running"
                 .to_owned())

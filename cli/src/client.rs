@@ -160,9 +160,10 @@ fn same_host_redirect_policy(attempt: Attempt<'_>) -> Action {
         previous.host_str() == target.host_str()
             && (previous.scheme() == target.scheme() || target.scheme() == "https")
     };
-    match attempt.previous().len() <= MAX_REDIRECTS && attempt.previous().iter().all(is_same_host) {
-        true => attempt.follow(),
-        false => attempt.stop(),
+    if attempt.previous().len() <= MAX_REDIRECTS && attempt.previous().iter().all(is_same_host) {
+        attempt.follow()
+    } else {
+        attempt.stop()
     }
 }
 

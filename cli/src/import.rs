@@ -110,9 +110,10 @@ async fn prepare(arguments: &ImportArguments, overrides: &dyn ServerConfig) -> R
         Some(url) => options.client.api_client_for_url(url).context("--write-url")?,
         None => server.clone(),
     };
-    let destination = match options.dry_run {
-        true => None,
-        false => Some(Destination::connect(&server, &writer, options.client.url().is_some()).await?),
+    let destination = if options.dry_run {
+        None
+    } else {
+        Some(Destination::connect(&server, &writer, options.client.url().is_some()).await?)
     };
     filter.ha_replicas = destination.as_ref().and_then(Destination::ha_replicas);
 
@@ -174,9 +175,10 @@ fn finish(
     result: Result<Option<Verification>>,
 ) -> Result<ExitCode> {
     let samples = table::format_count(state.imported, "sample");
-    let mut summary = match is_dry_run {
-        true => format!("{samples} would be imported\n"),
-        false => format!("{samples} imported, {} rejected\n", state.rejected),
+    let mut summary = if is_dry_run {
+        format!("{samples} would be imported\n")
+    } else {
+        format!("{samples} imported, {} rejected\n", state.rejected)
     };
     summary.extend(state.reasons.iter().map(|reason| format!("  rejected: {reason}\n")));
     if let Ok(Some(Verification::Passed(description))) = &result {

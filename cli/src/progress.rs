@@ -39,13 +39,14 @@ pub(crate) async fn report_during<T>(
     let mut ticks = tokio::time::interval_at(tokio::time::Instant::now() + interval, interval);
     let done = loop {
         tokio::select! {
-            done = &mut work => break Some(done),
-            () = shutdown.cancelled() => break None,
-            _ = ticks.tick() => match is_terminal {
-                true => stderr::print(&format!("{CLEAR_LINE}{}", status_line(started.elapsed()))),
-                false => print_message(&status_line(started.elapsed())),
-            },
-        }
+                    done = &mut work => break Some(done),
+                    () = shutdown.cancelled() => break None,
+                    _ = ticks.tick() => if is_terminal {
+        stderr::print(&format!("{CLEAR_LINE}{}", status_line(started.elapsed())))
+        } else {
+        print_message(&status_line(started.elapsed()))
+        },
+                }
     };
     if is_terminal {
         stderr::print(CLEAR_LINE);

@@ -136,9 +136,10 @@ pub async fn find(
 /// to the attribute's type, so that `04711` would match the number 4711.
 fn attribute_condition(name: &str, value: &str) -> SpanCondition {
     let is_convertible = value.parse::<f64>().is_ok() || value.to_ascii_lowercase().parse::<bool>().is_ok();
-    let (op, operand) = match is_convertible {
-        true => (ComparisonOp::Regex, escape_regexp(value)),
-        false => (ComparisonOp::Equal, value.to_owned()),
+    let (op, operand) = if is_convertible {
+        (ComparisonOp::Regex, escape_regexp(value))
+    } else {
+        (ComparisonOp::Equal, value.to_owned())
     };
 
     SpanCondition::new(SpanField::Anywhere(name.to_owned()), op, ConditionValue::Text(operand))

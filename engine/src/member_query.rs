@@ -96,9 +96,10 @@ pub async fn execute(
 /// Rejects the fragments whose size the data nodes trust the proxy to limit.
 fn validate(body: &FragmentBody, limits: QueryLimits) -> Result<(), Error> {
     use FragmentBody as B;
-    let check = |name: &str, count: u64, max: u64| match count <= max {
-        true => Ok(()),
-        false => {
+    let check = |name: &str, count: u64, max: u64| {
+        if count <= max {
+            Ok(())
+        } else {
             Err(Error::BadData(format!("the fragment has {count} {name}, which exceeds the limit of {max}")))
         }
     };

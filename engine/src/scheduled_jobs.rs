@@ -218,9 +218,10 @@ impl JobStore<'_> {
 }
 
 fn take_i64(body: &mut Bytes) -> Result<i64, Error> {
-    match body.len() >= size_of::<i64>() {
-        true => Ok(body.get_i64()),
-        false => Err(Error::Internal("corrupt record of a scheduled rule: it is truncated".to_owned())),
+    if body.len() >= size_of::<i64>() {
+        Ok(body.get_i64())
+    } else {
+        Err(Error::Internal("corrupt record of a scheduled rule: it is truncated".to_owned()))
     }
 }
 

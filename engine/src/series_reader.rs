@@ -107,14 +107,13 @@ impl SeriesReader {
 
         let partials = scattered.partials;
         let mut resolution_ms = self.resolution_ms;
-        let merged = tricord_runtime::blocking(move || match labels_only {
-            true => {
+        let merged = tricord_runtime::blocking(move || {
+            if labels_only {
                 let series = lists::merge_series(partials, 0)?.items;
                 let series: Vec<_> =
                     series.into_iter().map(|labels| (labels, SeriesPoints::default())).collect();
                 Ok::<_, Error>((series, resolution_ms))
-            }
-            false => {
+            } else {
                 let mut series = lists::merge_raw_samples(partials)?;
                 // Downsampled series include samples next to the range.
                 series.retain_mut(|(_, points)| {

@@ -129,9 +129,10 @@ impl TsdbSource {
                 let first_series = if is_resumed { resume.offset } else { 0 };
                 // The outer slices are open-ended, because old blocks can have samples at their end time.
                 let start_ms = if slice == *plan.slices.start() { *range.start() } else { slice_ms };
-                let end_ms = match slice == *plan.slices.end() {
-                    true => *range.end(),
-                    false => slice_ms.saturating_add(slice_len_ms - 1),
+                let end_ms = if slice == *plan.slices.end() {
+                    *range.end()
+                } else {
+                    slice_ms.saturating_add(slice_len_ms - 1)
                 };
                 let position = |offset: usize, count: usize| {
                     let fraction = (before + samples * offset as f64 / count as f64) / total;
@@ -204,9 +205,10 @@ fn remove_unmatched(plans: &mut Vec<BlockPlan<'_>>, filter: &SeriesFilter) -> Re
     for plan in std::mem::take(plans) {
         let meta = plan.meta;
         let has_match = BlockReader::open(&meta.dir).and_then(|mut reader| reader.has_match(meta, filter));
-        match has_match.map_err(|error| error.at(format_args!("block {}", meta.dir.display())))? {
-            true => plans.push(plan),
-            false => unmatched.push(meta),
+        if has_match.map_err(|error| error.at(format_args!("block {}", meta.dir.display())))? {
+            plans.push(plan)
+        } else {
+            unmatched.push(meta)
         }
     }
     Ok(selection::describe_unmatched(&unmatched, filter))

@@ -248,9 +248,10 @@ impl Ingester {
         map.check_not_deleted(tenant).map_err(Error::Invalid)?;
         self.limiter.update_overrides(&map);
         self.check_throttled(tenant)?;
-        let write_rules = match self.is_internal {
-            true => None,
-            false => self.write_rules.for_request(&map, tenant).await.map_err(unavailable)?,
+        let write_rules = if self.is_internal {
+            None
+        } else {
+            self.write_rules.for_request(&map, tenant).await.map_err(unavailable)?
         };
 
         if let Some(spreader) = &self.spreader {

@@ -41,9 +41,12 @@ impl SeriesUsage {
 
         let remaining = self.remaining(tenant, max_series);
         let total: u64 = series_per_shard.iter().map(|(_, series)| series).sum();
-        let quota = |series: u64| match total <= remaining {
-            true => remaining,
-            false => (u128::from(remaining) * u128::from(series)).div_ceil(total.into()) as u64,
+        let quota = |series: u64| {
+            if total <= remaining {
+                remaining
+            } else {
+                (u128::from(remaining) * u128::from(series)).div_ceil(total.into()) as u64
+            }
         };
 
         series_per_shard

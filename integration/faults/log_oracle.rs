@@ -128,10 +128,8 @@ impl LineOracle {
             let slot = number.checked_sub(numbers.start).and_then(|index| counts.get_mut(index as usize));
             *slot.with_context(|| format!("line {number} is outside {numbers:?}"))? += 1;
         }
-        let has_wrong_count = |(number, count): &(u64, u32)| match *number < self.acknowledged {
-            true => *count != 1,
-            false => *count > 1,
-        };
+        let has_wrong_count =
+            |(number, count): &(u64, u32)| if *number < self.acknowledged { *count != 1 } else { *count > 1 };
         let mismatches: Vec<_> = numbers.clone().zip(counts).filter(has_wrong_count).collect();
         let examples = &mismatches[..mismatches.len().min(10)];
         ensure!(

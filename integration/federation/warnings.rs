@@ -117,9 +117,10 @@ async fn check_routes(client: &TestClient) -> Result<()> {
 
             for allows_partial in [false, true] {
                 let response = send_request(client, group.name, entry, allows_partial).await?;
-                let is_reported = match allows_partial {
-                    true => reports_member(group.name, entry.name, &response),
-                    false => response.status == 503 && response.text().contains(MISSING_WARNING),
+                let is_reported = if allows_partial {
+                    reports_member(group.name, entry.name, &response)
+                } else {
+                    response.status == 503 && response.text().contains(MISSING_WARNING)
                 };
                 if !is_reported {
                     let route = format!("{} {}", group.name, entry.name);

@@ -86,9 +86,10 @@ impl ResumingClient {
         loop {
             let (lines, checkpoint) = tail.read_until("resume").await?;
             for line in lines {
-                match self.cursors.insert(line["cursor"].to_string()) {
-                    true => self.lines.push(line),
-                    false => duplicates += 1,
+                if self.cursors.insert(line["cursor"].to_string()) {
+                    self.lines.push(line)
+                } else {
+                    duplicates += 1
                 }
             }
             self.resume = checkpoint["resume"].as_str().context("invalid checkpoint")?.to_owned();

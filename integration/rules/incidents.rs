@@ -1,7 +1,7 @@
 //! Tests that a fault with hundreds of alerts causes only a few notifications, using a real Alertmanager with
 //! the shipped configuration.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt::Write;
 
 use anyhow::{Context, Result, ensure};

@@ -113,9 +113,10 @@ async fn every_route_is_served_and_requires_its_permission() -> Result<()> {
 
             for (token, ..) in TOKENS.iter().filter(|_| !is_public) {
                 let (status, text) = server.send(token, "shop", &format!("{method} {path}"), "").await?;
-                let is_expected = match is_allowed(route.access, token) {
-                    true => ![401, 403, 405, 500].contains(&status) && !text.contains("unknown path"),
-                    false => status == 403,
+                let is_expected = if is_allowed(route.access, token) {
+                    ![401, 403, 405, 500].contains(&status) && !text.contains("unknown path")
+                } else {
+                    status == 403
                 };
                 ensure!(is_expected, "{token}: {method} {path}: {status} {text}");
             }

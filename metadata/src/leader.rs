@@ -153,9 +153,12 @@ impl LeaderController {
 
     /// Returns the dead nodes, each with the time remaining until its replicas are reassigned.
     pub(crate) fn dead_nodes(&self, now: Instant) -> impl Iterator<Item = (NodeId, Duration)> {
-        self.dead_since.iter().map(move |(id, since)| match self.declared_gone.contains(id) {
-            true => (*id, Duration::ZERO),
-            false => (*id, self.gone_after.saturating_sub(now.duration_since(*since))),
+        self.dead_since.iter().map(move |(id, since)| {
+            if self.declared_gone.contains(id) {
+                (*id, Duration::ZERO)
+            } else {
+                (*id, self.gone_after.saturating_sub(now.duration_since(*since)))
+            }
         })
     }
 

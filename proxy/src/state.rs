@@ -128,11 +128,10 @@ impl Proxy {
     /// # Errors
     /// Returns what the proxy is waiting for, followed by the reason.
     pub fn ready(&self) -> Result<(), String> {
-        match self.scatter().cluster().map().shards.is_empty() {
-            true => {
-                Err("the shard map: the cluster is not initialized, or metadata cannot be reached".to_owned())
-            }
-            false => Ok(()),
+        if self.scatter().cluster().map().shards.is_empty() {
+            Err("the shard map: the cluster is not initialized, or metadata cannot be reached".to_owned())
+        } else {
+            Ok(())
         }
     }
 

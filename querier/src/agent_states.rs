@@ -121,11 +121,10 @@ impl AgentStates {
         if now_ms.abs_diff(table.last_expiry_ms) >= EXPIRY_INTERVAL_MS {
             table.expire(now_ms);
         }
-        let agents = match request.uid.is_empty() {
-            true => {
-                table.tenants.get(&tenant).map_or_else(Vec::new, |all| all.by_uid.values().cloned().collect())
-            }
-            false => Vec::from_iter(table.update(tenant, request, now_ms)?),
+        let agents = if request.uid.is_empty() {
+            table.tenants.get(&tenant).map_or_else(Vec::new, |all| all.by_uid.values().cloned().collect())
+        } else {
+            Vec::from_iter(table.update(tenant, request, now_ms)?)
         };
         self.bytes.set(table.bytes as i64);
         Ok(pb::SyncAgentsResponse { agents, now_ms })

@@ -361,10 +361,11 @@ impl Querier {
         let flushed = blocking(move || {
             ha.save();
             maintenance.stop();
-            let flushed = match store.is_replayed() {
-                true => store.flush_within(SHUTDOWN_FLUSH_TIMEOUT),
+            let flushed = if store.is_replayed() {
+                store.flush_within(SHUTDOWN_FLUSH_TIMEOUT)
+            } else {
                 // Shutdown must not wait for a long replay to finish.
-                false => Ok(FlushReport::default()),
+                Ok(FlushReport::default())
             };
             store.close();
             flushed

@@ -227,14 +227,16 @@ fn flush_store(
     let flushed = store.flush()?;
 
     let should_continue = |_| !draining.load(Ordering::Relaxed);
-    let compacted = match request.merge {
-        true => store.compact(now_ms(), true, &should_continue)?,
-        false => CompactionReport::default(),
+    let compacted = if request.merge {
+        store.compact(now_ms(), true, &should_continue)?
+    } else {
+        CompactionReport::default()
     };
 
-    let cleaned = match request.clean {
-        true => store.clean_tombstones(now_ms(), &should_continue)?,
-        false => CleanupReport::default(),
+    let cleaned = if request.clean {
+        store.clean_tombstones(now_ms(), &should_continue)?
+    } else {
+        CleanupReport::default()
     };
     if cleaned.windows > 0 {
         tracing::info!(windows = cleaned.windows, bytes = cleaned.bytes, "removed deleted data from disk");

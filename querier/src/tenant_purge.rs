@@ -212,9 +212,12 @@ fn find_unsettled_shard(service: &QuerierService, map: &ShardMap) -> Option<Shar
     let store = &service.replicas.store;
     let stored = store.shards();
 
-    let is_settled = |config: &ShardConfig| match stored.contains(&config.shard) {
-        true => config.in_sync.contains(&node) && store.corruption(config.shard).is_none(),
-        false => !config.has_replica(node),
+    let is_settled = |config: &ShardConfig| {
+        if stored.contains(&config.shard) {
+            config.in_sync.contains(&node) && store.corruption(config.shard).is_none()
+        } else {
+            !config.has_replica(node)
+        }
     };
     map.shards.iter().find(|config| !is_settled(config)).map(|config| config.shard)
 }

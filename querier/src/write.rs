@@ -202,10 +202,7 @@ impl ShardWriter {
             validate()
         };
 
-        match run_inline {
-            true => self.pool.run_in_place(validate).await,
-            false => self.pool.run(validate).await,
-        }
+        if run_inline { self.pool.run_in_place(validate).await } else { self.pool.run(validate).await }
     }
 
     fn build_response(

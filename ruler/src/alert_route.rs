@@ -40,9 +40,10 @@ impl<'a> AlertRoute<'a> {
         notifier: Option<&'a Notifier>,
         key: &GroupKey,
     ) -> Self {
-        match key.is_provided() {
-            true => Self::for_operator(context, notifier),
-            false => Self::new(context, notifier, key.tenant.clone()),
+        if key.is_provided() {
+            Self::for_operator(context, notifier)
+        } else {
+            Self::new(context, notifier, key.tenant.clone())
         }
     }
 

@@ -116,8 +116,8 @@ impl ClusterGroupStore {
         let mut loaded_revision = 0;
         while !shutdown.is_triggered() {
             let latest_revision = *changed.borrow_and_update();
-            let wait = match latest_revision != loaded_revision {
-                true => match self.refresh().await {
+            let wait = if latest_revision != loaded_revision {
+                match self.refresh().await {
                     Ok(()) => {
                         loaded_revision = latest_revision;
                         continue;
@@ -126,8 +126,9 @@ impl ClusterGroupStore {
                         tracing::debug!(%error, "failed to load rule groups from metadata; keeping the current groups");
                         RETRY_DELAY
                     }
-                },
-                false => Duration::MAX,
+                }
+            } else {
+                Duration::MAX
             };
 
             tokio::select! {
@@ -287,9 +288,10 @@ impl GroupStore for ClusterGroupStore {
     fn lease(&self, key: &GroupKey) -> Option<Instant> {
         let is_from_file = self.files.read().contains_key(key);
         let leases = self.leases.read();
-        let lease = match is_from_file {
-            true => leases.as_ref()?.file_group_lease(&rule_key(key)),
-            false => leases.as_ref()?.lease(&rule_key(key)),
+        let lease = if is_from_file {
+            leases.as_ref()?.file_group_lease(&rule_key(key))
+        } else {
+            leases.as_ref()?.lease(&rule_key(key))
         };
         lease.map(|lease| lease.until)
     }

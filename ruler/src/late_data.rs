@@ -244,9 +244,10 @@ impl RuleTracker {
         let series = evaluation.query(self.index, grid).await?;
         self.audit.remember(&series, grid);
 
-        let entries = match series.is_empty() {
-            true => BTreeMap::new(),
-            false => self.ledger.read(evaluator, grid.start_ms - interval_ms..time_ms).await?,
+        let entries = if series.is_empty() {
+            BTreeMap::new()
+        } else {
+            self.ledger.read(evaluator, grid.start_ms - interval_ms..time_ms).await?
         };
         let trusted_until_ms = time_ms - trend.min_age_ms();
         let search = alerts::EpisodeSearch { grid, for_ms, settled_ms, trusted_until_ms, catch_up_ms };
@@ -297,9 +298,10 @@ impl RuleTracker {
         }
 
         let checkpoint = self.ledger.checkpoint(time_ms);
-        match late.is_empty() {
-            true => self.deferred.push((time_ms, checkpoint)),
-            false => self.unsent.push((None, checkpoint)),
+        if late.is_empty() {
+            self.deferred.push((time_ms, checkpoint))
+        } else {
+            self.unsent.push((None, checkpoint))
         }
         Ok(Finding::Alerts(late))
     }

@@ -50,9 +50,10 @@ impl MemoryBackend {
     }
 
     fn check_available(&self) -> Result<(), BackendError> {
-        match self.is_unavailable.load(Ordering::Relaxed) {
-            true => Err(BackendError::Transient("away".to_owned())),
-            false => Ok(()),
+        if self.is_unavailable.load(Ordering::Relaxed) {
+            Err(BackendError::Transient("away".to_owned()))
+        } else {
+            Ok(())
         }
     }
 

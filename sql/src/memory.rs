@@ -53,9 +53,10 @@ pub(crate) fn charge(bytes: f64) -> Result<()> {
 /// # Errors
 /// Fails if the query has ended, such as by a timeout.
 pub fn check_abandoned() -> Result<()> {
-    match allocation::is_abandoned() {
-        true => Err(DataFusionError::Execution("the query was cancelled".to_owned())),
-        false => Ok(()),
+    if allocation::is_abandoned() {
+        Err(DataFusionError::Execution("the query was cancelled".to_owned()))
+    } else {
+        Ok(())
     }
 }
 

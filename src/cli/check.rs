@@ -70,12 +70,13 @@ pub(crate) fn check_config_file(arguments: &CheckArguments) -> Result<()> {
 /// not run.
 pub(crate) async fn run(arguments: &CheckArguments) -> ExitCode {
     let dir = &arguments.dir;
-    let check_result = match is_backup(dir).await {
-        true => verify_backups(dir).await,
-        false => check_data_dir(dir).map(|report| {
+    let check_result = if is_backup(dir).await {
+        verify_backups(dir).await
+    } else {
+        check_data_dir(dir).map(|report| {
             let summary = summarize_checked_data(&report);
             (report, summary)
-        }),
+        })
     };
     let outcome = check_result.and_then(|(report, summary)| {
         let text =
@@ -124,9 +125,10 @@ fn check_data_dir(dir: &Path) -> Result<CheckReport> {
     };
     let metadata = dir.join("metadata");
     let has_metadata = metadata.is_dir();
-    let mut report = match dir.join("store").is_dir() || !has_metadata {
-        true => tricord_querier::check(dir, &progress)?,
-        false => CheckReport::default(),
+    let mut report = if dir.join("store").is_dir() || !has_metadata {
+        tricord_querier::check(dir, &progress)?
+    } else {
+        CheckReport::default()
     };
     match has_metadata.then(|| tricord_metadata::check(&metadata)) {
         Some(Err(error)) if error.kind == ErrorKind::Corrupt => report.findings.push(CheckFinding {

@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Result, bail, ensure};
-use tricord_model::text::decode_text;
 use tricord_model::Tenant;
+use tricord_model::text::decode_text;
 use tricord_proxy::{DashboardDocument, ProvisionedDashboard};
 use xxhash_rust::xxh3::xxh3_64;
 

@@ -14,9 +14,9 @@ use anyhow::{Context, Error, Result, bail};
 use flate2::read::MultiGzDecoder;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use tricord_model::text::decode_text;
 use tricord_http_client::redact_value;
 use tricord_ingester::ScrapeConfig;
+use tricord_model::text::decode_text;
 use tricord_model::{HumanDuration, Tenant};
 use tricord_ruler::{GroupMap, check_rule_reload, parse_rule_files};
 use tricord_rules::RuleGroup;
@@ -129,9 +129,10 @@ impl PrometheusText {
         let has_tenant_prefix = path.len() < setting.len();
         let path = Path::new(path);
         let bytes = file::read_large(path)?;
-        let mut text = match bytes.starts_with(&GZIP_MAGIC) {
-            true => file::read_rule_text(MultiGzDecoder::new(bytes.as_slice())).context("gzip")?,
-            false => decode_text(&bytes)?.into_owned(),
+        let mut text = if bytes.starts_with(&GZIP_MAGIC) {
+            file::read_rule_text(MultiGzDecoder::new(bytes.as_slice())).context("gzip")?
+        } else {
+            decode_text(&bytes)?.into_owned()
         };
         if text.trim().is_empty() {
             // The file may be in the middle of being rewritten, so do not treat it as "no jobs".
@@ -231,9 +232,10 @@ impl FileContent for ScrapeJobsContent {
 
     fn shared_digest(&self) -> Option<(String, u64)> {
         // Only the scrapers of one tenant share targets.
-        let name = match self.main.tenant == Tenant::default() {
-            true => "scrape_config".to_owned(),
-            false => format!("{}@scrape_config", self.main.tenant),
+        let name = if self.main.tenant == Tenant::default() {
+            "scrape_config".to_owned()
+        } else {
+            format!("{}@scrape_config", self.main.tenant)
         };
         Some((name, digest((&self.main.text, Vec::from_iter(self.included.texts.values())))))
     }
@@ -241,9 +243,10 @@ impl FileContent for ScrapeJobsContent {
     fn read(setting: &Path) -> Result<Self> {
         let main = PrometheusText::read(setting)?;
         // This runs on every poll, so avoid parsing a large file that includes nothing.
-        let included = match main.text.contains("scrape_config_files") {
-            true => main.read_matching(&main.references()?.scrape_config_files)?,
-            false => ReferencedFiles::default(),
+        let included = if main.text.contains("scrape_config_files") {
+            main.read_matching(&main.references()?.scrape_config_files)?
+        } else {
+            ReferencedFiles::default()
         };
         Ok(Self { main, included })
     }

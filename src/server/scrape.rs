@@ -90,14 +90,13 @@ fn watch_local_jobs(
 
     if let Some(file) = file {
         let config_sender = config_sender.clone();
-        file.watch(
-            process,
-            "tricord_scrape_config_last_reload_successful",
-            move |config| match has_monitors {
-                true => parser_sender.send_modify(|parser| parser.file = config),
-                false => drop(config_sender.send_replace(config)),
-            },
-        );
+        file.watch(process, "tricord_scrape_config_last_reload_successful", move |config| {
+            if has_monitors {
+                parser_sender.send_modify(|parser| parser.file = config)
+            } else {
+                drop(config_sender.send_replace(config))
+            }
+        });
     }
 
     if has_monitors {

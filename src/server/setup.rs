@@ -27,9 +27,10 @@ pub(super) struct StoredSetup {
 
 impl StoredSetup {
     pub(super) fn new(settings: &Settings, cluster: &ClusterHandle, is_single_process: bool) -> Self {
-        let key_file = Arc::new(match settings.secret_key_file.as_os_str().is_empty() {
-            true => SecretKeyFile::new(settings.data_dir.join(DEFAULT_KEY_FILE), is_single_process),
-            false => SecretKeyFile::new(settings.secret_key_file.clone(), false),
+        let key_file = Arc::new(if settings.secret_key_file.as_os_str().is_empty() {
+            SecretKeyFile::new(settings.data_dir.join(DEFAULT_KEY_FILE), is_single_process)
+        } else {
+            SecretKeyFile::new(settings.secret_key_file.clone(), false)
         });
 
         let scrape_jobs =

@@ -116,9 +116,10 @@ impl StoredEntry {
             DecryptedEntry { name: key.name.to_owned(), kind, values: FieldValues::new(), error: None };
 
         // The record may come from a newer release, or from a client that has written to the store directly.
-        let checked = match self.kind == kind.name {
-            true => check_fields(kind, self.all_settings(), false),
-            false => Err("its kind is unknown; upgrade this process".to_owned()),
+        let checked = if self.kind == kind.name {
+            check_fields(kind, self.all_settings(), false)
+        } else {
+            Err("its kind is unknown; upgrade this process".to_owned())
         };
         match checked {
             Ok(settings) => entry.values = settings,
@@ -182,9 +183,10 @@ fn check_fields(kind: &EntryKind, values: FieldValues, are_secrets: bool) -> Res
     if let Some(name) = values.keys().find(|name| fields().all(|field| field.name != *name)) {
         let group = if are_secrets { "secrets" } else { "settings" };
         let names: Vec<&str> = fields().map(|field| field.name).collect();
-        return Err(match name.ends_with("_file") {
-            true => format!("{name:.64}: only a configuration file may refer to files"),
-            false => format!("{name:.64} is not one of the {group} of this kind: {}", names.join(", ")),
+        return Err(if name.ends_with("_file") {
+            format!("{name:.64}: only a configuration file may refer to files")
+        } else {
+            format!("{name:.64} is not one of the {group} of this kind: {}", names.join(", "))
         });
     }
 
@@ -215,9 +217,12 @@ fn check_value(field: &EntryField, value: &str) -> Result<(), String> {
     }
 
     // The parser of the file reports malformed addresses, and host names are checked when they are resolved.
-    let parse = |address: &str| match address.contains("://") {
-        true => Url::parse(address).ok(),
-        false => Url::parse(&format!("http://{address}")).ok(),
+    let parse = |address: &str| {
+        if address.contains("://") {
+            Url::parse(address).ok()
+        } else {
+            Url::parse(&format!("http://{address}")).ok()
+        }
     };
     split_addresses(value)
         .filter_map(parse)

@@ -495,9 +495,10 @@ impl Model {
         let beats_base = ruling.is_some_and(|revision| revision.spec.priority > BASE_PRIORITY);
 
         for (instance, agent) in (0..).zip(&self.agents) {
-            let expected = match current.is_halted() || current.is_for_all() || agent.is_canary {
-                true => ruling,
-                false => restored.or(earlier.iter().rfind(|revision| revision.is_for_all())),
+            let expected = if current.is_halted() || current.is_for_all() || agent.is_canary {
+                ruling
+            } else {
+                restored.or(earlier.iter().rfind(|revision| revision.is_for_all()))
             };
 
             let config = expected.and_then(|revision| revision.spec.config.as_ref()).filter(|_| beats_base);

@@ -277,10 +277,11 @@ fn parse_table(
 ) -> Result<(TagTable, Vec<String>), String> {
     let mut warnings = UploadWarnings::default();
     let content = text::decode(body, charset)?;
-    let sheet = match json_format::is_json(&content) {
-        true => json_format::read_json(&content)?,
-        false => csv_format::read_csv(&content, &mut warnings)
-            .map_err(|error| json_format::explain_leading_comment(&content).unwrap_or(error))?,
+    let sheet = if json_format::is_json(&content) {
+        json_format::read_json(&content)?
+    } else {
+        csv_format::read_csv(&content, &mut warnings)
+            .map_err(|error| json_format::explain_leading_comment(&content).unwrap_or(error))?
     };
     let unit = sheet.unit;
     let table = builder::build_table(name, sheet, dates, &mut warnings)?;

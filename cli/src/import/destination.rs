@@ -60,9 +60,10 @@ impl Destination {
 
         // The cluster hash reveals neither deleted samples nor the token of another tenant.
         let can_read_back = self.reader.is_some() && saved.probes.probes().next().is_some();
-        let verification = match can_read_back {
-            true => self.verify(&saved).await?,
-            false => Verification::Failed("none of its samples can be read back".to_owned()),
+        let verification = if can_read_back {
+            self.verify(&saved).await?
+        } else {
+            Verification::Failed("none of its samples can be read back".to_owned())
         };
         let path = file.path().display();
         if let Verification::Failed(reason) = verification {

@@ -46,10 +46,7 @@ impl ServerLimits {
     }
 
     pub(super) fn max_request_samples(&self) -> u64 {
-        match self.rate > 0 {
-            true => self.burst.clamp(1, MAX_REQUEST_SAMPLES),
-            false => MAX_REQUEST_SAMPLES,
-        }
+        if self.rate > 0 { self.burst.clamp(1, MAX_REQUEST_SAMPLES) } else { MAX_REQUEST_SAMPLES }
     }
 
     /// `source_series` is only an estimate: some may be active already, or never at the same time.

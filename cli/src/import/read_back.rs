@@ -43,9 +43,10 @@ pub(super) async fn verify(server: &ApiClient, probes: &ProbeSet) -> Result<Veri
     }
 
     // Fetched after the reads, so that it covers all samples that had expired by then.
-    let oldest_ms = match incomplete.is_empty() {
-        true => None,
-        false => ServerLimits::fetch(server).await.oldest_writable_ms(now_ms()),
+    let oldest_ms = if incomplete.is_empty() {
+        None
+    } else {
+        ServerLimits::fetch(server).await.oldest_writable_ms(now_ms())
     };
     let (mut expired, mut downsampled) = (0, 0);
     for SeriesProbe { labels, times_ms } in &incomplete {

@@ -89,9 +89,10 @@ impl ImportSource {
     fn open_file(path: &Path) -> io::Result<Self> {
         let file = File::open(path)?;
         let metadata = file.metadata()?;
-        let identity = match metadata.is_file() {
-            true => Some(format!("file {:?}", (path.canonicalize()?, metadata.len(), metadata.modified()?))),
-            false => None,
+        let identity = if metadata.is_file() {
+            Some(format!("file {:?}", (path.canonicalize()?, metadata.len(), metadata.modified()?)))
+        } else {
+            None
         };
         Ok(Self::ExportFile { file, len: metadata.len(), identity })
     }

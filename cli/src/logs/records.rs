@@ -32,9 +32,10 @@ impl RecordStream {
 
         let message = error_message(&response.bytes().await.unwrap_or_default());
         let error = anyhow!("{message} ({status})");
-        match status.is_server_error() || status.as_u16() == 429 {
-            true => Err(FetchError::Transient(error)),
-            false => Err(FetchError::Permanent(error)),
+        if status.is_server_error() || status.as_u16() == 429 {
+            Err(FetchError::Transient(error))
+        } else {
+            Err(FetchError::Permanent(error))
         }
     }
 

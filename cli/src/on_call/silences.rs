@@ -130,9 +130,10 @@ async fn add(arguments: &AddArguments, settings: &dyn ServerConfig) -> Result<()
 fn parse_matchers(arguments: &[String]) -> Result<Vec<LabelMatcher>> {
     let mut matchers = Vec::new();
     for argument in arguments {
-        let parsed = match argument.contains(['=', '~', '!', '{']) {
-            true => LabelMatcher::parse_list(argument),
-            false => LabelMatcher::new("alertname", MatchOp::Equal, argument).map(|matcher| vec![matcher]),
+        let parsed = if argument.contains(['=', '~', '!', '{']) {
+            LabelMatcher::parse_list(argument)
+        } else {
+            LabelMatcher::new("alertname", MatchOp::Equal, argument).map(|matcher| vec![matcher])
         };
         matchers.extend(parsed?);
     }

@@ -98,9 +98,10 @@ fn check_file(prefix: &str, text: Result<String>, arguments: &CheckRulesArgument
     }
     let is_enabled =
         |lint: LintOption| arguments.lint.contains(&lint) && !arguments.lint.contains(&LintOption::None);
-    let duplicates = match is_enabled(LintOption::DuplicateRules) || is_enabled(LintOption::All) {
-        true => find_duplicates(&file),
-        false => Vec::new(),
+    let duplicates = if is_enabled(LintOption::DuplicateRules) || is_enabled(LintOption::All) {
+        find_duplicates(&file)
+    } else {
+        Vec::new()
     };
     if !duplicates.is_empty() {
         let mut text = format!(

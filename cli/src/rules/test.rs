@@ -54,9 +54,10 @@ pub(super) struct TestRulesArguments {
 
 /// Runs the command.
 pub(super) fn run(arguments: &TestRulesArguments) -> Result<ExitCode> {
-    let pattern = match arguments.run.is_empty() {
-        true => None,
-        false => Some(tricord_model::compile_search(&arguments.run.join("|")).context("--run")?),
+    let pattern = if arguments.run.is_empty() {
+        None
+    } else {
+        Some(tricord_model::compile_search(&arguments.run.join("|")).context("--run")?)
     };
     let is_selected = |name: &str| pattern.as_ref().is_none_or(|pattern| pattern.is_match(name));
     let mut suites = Vec::new();

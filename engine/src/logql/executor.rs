@@ -156,9 +156,10 @@ impl<'a> LogQueryExecutor<'a> {
             let added = sampler.add(page);
 
             let Some(last_ns) = sampler.last_ns().filter(|_| !is_last) else { break };
-            match query.forward {
-                true => query.start_ns = last_ns.saturating_add(interval_ns),
-                false => query.end_ns = last_ns.saturating_sub(interval_ns).saturating_add(1),
+            if query.forward {
+                query.start_ns = last_ns.saturating_add(interval_ns)
+            } else {
+                query.end_ns = last_ns.saturating_sub(interval_ns).saturating_add(1)
             }
             // If lines are dense, only the first line of a page is kept. Size the next page by the number of
             // lines kept from this page.

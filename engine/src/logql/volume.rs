@@ -39,10 +39,8 @@ impl VolumeRequest {
     pub async fn query_total(self, executor: &LogQueryExecutor<'_>) -> Result<MetricValue, Error> {
         let request = self.with_default_labels(executor).await?;
         let mut sums: BTreeMap<LabelPairs, u64> = BTreeMap::new();
-        let detail = match request.by_name {
-            true => StreamDetail::Counts,
-            false => StreamDetail::Sums(request.labels.clone()),
-        };
+        let detail =
+            if request.by_name { StreamDetail::Counts } else { StreamDetail::Sums(request.labels.clone()) };
         let query = plan::build_streams_query(vec![request.matchers.clone()], request.range, detail);
         for stream in executor.query_streams(query, merge::merge_streams).await? {
             for group in request.groups(&stream) {

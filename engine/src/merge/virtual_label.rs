@@ -179,9 +179,8 @@ fn insert_group_value(states: SpanSeries, positions: &[bool], value: &str) -> Sp
     let stored_count = positions.iter().filter(|is_label| !**is_label).count();
     states.regroup(stored_count, |key| {
         let mut stored = key.iter().cloned();
-        let group_value = |is_label: &bool| match *is_label {
-            true => Value::Text(value.to_owned().into()),
-            false => stored.next().unwrap_or(Value::Nil),
+        let group_value = |is_label: &bool| {
+            if *is_label { Value::Text(value.to_owned().into()) } else { stored.next().unwrap_or(Value::Nil) }
         };
         positions.iter().map(group_value).collect()
     })

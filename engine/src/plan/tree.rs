@@ -244,9 +244,10 @@ impl<R> PlanStep<R> {
     /// Returns the description of what the data nodes run for a subplan.
     #[must_use]
     pub fn pushed_down_description(&self, subplan_id: usize) -> Option<&str> {
-        match self.part == Some(subplan_id) {
-            true => self.steps.first().map(|pushed| pushed.does.as_str()),
-            false => self.steps.iter().find_map(|step| step.pushed_down_description(subplan_id)),
+        if self.part == Some(subplan_id) {
+            self.steps.first().map(|pushed| pushed.does.as_str())
+        } else {
+            self.steps.iter().find_map(|step| step.pushed_down_description(subplan_id))
         }
     }
 

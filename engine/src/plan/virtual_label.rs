@@ -189,9 +189,10 @@ fn rewrite_matchers(source: &LabeledSource, original: &[Matcher]) -> Option<Vec<
 /// Applies [`rewrite_matchers`] to a list of alternative selectors. An empty list matches everything.
 fn rewrite_selectors(source: &LabeledSource, sets: &[Vec<Matcher>]) -> Option<Vec<Vec<Matcher>>> {
     let rewritten: Vec<_> = sets.iter().filter_map(|set| rewrite_matchers(source, set)).collect();
-    match rewritten.iter().any(Vec::is_empty) {
-        true => Some(Vec::new()),
-        false => (sets.is_empty() || !rewritten.is_empty()).then_some(rewritten),
+    if rewritten.iter().any(Vec::is_empty) {
+        Some(Vec::new())
+    } else {
+        (sets.is_empty() || !rewritten.is_empty()).then_some(rewritten)
     }
 }
 

@@ -50,9 +50,10 @@ pub(super) async fn evaluate_in_slices(
     output.plan.push_down_limit(query.series_limit, options);
     let is_limited = output.plan.subplans.iter().any(|subplan| subplan.fragment.series_limit > 0);
     let allows_slices = !is_limited && !request.count_steps && !options.delayed_name_removal;
-    let precomputations = match allows_slices && query.precomputed.is_empty() {
-        true => find_precomputations(&request.expr, grid, 2 * MIN_SLICE_MS, options),
-        false => Vec::new(),
+    let precomputations = if allows_slices && query.precomputed.is_empty() {
+        find_precomputations(&request.expr, grid, 2 * MIN_SLICE_MS, options)
+    } else {
+        Vec::new()
     };
 
     let total_steps = grid.steps();

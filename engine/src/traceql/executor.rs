@@ -243,9 +243,10 @@ impl<'a> TraceQueryExecutor<'a> {
     /// Returns the error for a trace that was not found. Uses `default_message` unless sampling dropped the
     /// trace.
     pub fn trace_not_found(&self, id: &TraceId, default_message: impl FnOnce() -> String) -> Error {
-        Error::NotFound(match self.is_sampled_out.load(Ordering::Relaxed) {
-            true => format!("trace {id} was dropped by the sampling rules"),
-            false => default_message(),
+        Error::NotFound(if self.is_sampled_out.load(Ordering::Relaxed) {
+            format!("trace {id} was dropped by the sampling rules")
+        } else {
+            default_message()
         })
     }
 

@@ -64,9 +64,10 @@ impl IncrementalSearch {
         let mut seen = HashSet::new();
         self.deferred.retain(|trace| seen.insert(trace.trace_id));
         self.deferred.sort_by(|a, b| b.start_ns.cmp(&a.start_ns).then(a.trace_id.cmp(&b.trace_id)));
-        let ready = match is_last {
-            true => self.deferred.len(),
-            false => self.deferred.partition_point(|trace| trace.start_ns >= start_ns),
+        let ready = if is_last {
+            self.deferred.len()
+        } else {
+            self.deferred.partition_point(|trace| trace.start_ns >= start_ns)
         };
         let mut ready: Vec<TraceSummary> = self.deferred.drain(..ready).collect();
         ready.truncate(self.remaining);

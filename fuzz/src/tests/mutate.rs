@@ -67,9 +67,10 @@ fn mutate(bytes: &mut Vec<u8>, seeds: &[Vec<u8>], rng: &mut SmallRng) {
         5 => {
             let start = start + bytes[start..].iter().position(u8::is_ascii_digit).unwrap_or(0);
             let digits = bytes[start..].iter().take_while(|byte| byte.is_ascii_digit()).count();
-            let number = match rng.random_bool(0.5) {
-                true => BOUNDARY_INTEGERS.choose(rng).unwrap().to_string(),
-                false => (*EDGE_CASE_NUMBERS.choose(rng).unwrap()).to_owned(),
+            let number = if rng.random_bool(0.5) {
+                BOUNDARY_INTEGERS.choose(rng).unwrap().to_string()
+            } else {
+                (*EDGE_CASE_NUMBERS.choose(rng).unwrap()).to_owned()
             };
             (start..start + digits, number.into_bytes())
         }

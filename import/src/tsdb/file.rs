@@ -78,9 +78,10 @@ impl BufferedFile {
     /// Reads `len` bytes and verifies the checksum that follows them.
     pub(super) fn read_checked(&mut self, offset: u64, len: u64) -> Result<&[u8], Error> {
         let (contents, checksum) = self.read(offset, len + 4)?.split_at(len as usize);
-        match checksum == crc32c::crc32c(contents).to_be_bytes() {
-            true => Ok(contents),
-            false => Err(checksum_mismatch(offset)),
+        if checksum == crc32c::crc32c(contents).to_be_bytes() {
+            Ok(contents)
+        } else {
+            Err(checksum_mismatch(offset))
         }
     }
 

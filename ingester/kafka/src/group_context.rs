@@ -115,9 +115,10 @@ impl GroupContext {
             }
         }
 
-        match self.has_lost_offsets.load(Ordering::Relaxed) {
-            true => Err(KafkaError::OffsetFetch(RDKafkaErrorCode::NoOffset)),
-            false => Ok(()),
+        if self.has_lost_offsets.load(Ordering::Relaxed) {
+            Err(KafkaError::OffsetFetch(RDKafkaErrorCode::NoOffset))
+        } else {
+            Ok(())
         }
     }
 

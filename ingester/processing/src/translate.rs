@@ -92,9 +92,10 @@ impl TranslationConfig {
     /// Returns whether a resource attribute becomes a label of every series.
     fn is_promoted(&self, key: &str) -> bool {
         let is_listed = |keys: &[String]| keys.iter().any(|listed| listed == key);
-        match self.promote_all_resource_attributes {
-            true => !is_listed(&self.ignore_resource_attributes),
-            false => is_listed(&self.promote_resource_attributes),
+        if self.promote_all_resource_attributes {
+            !is_listed(&self.ignore_resource_attributes)
+        } else {
+            is_listed(&self.promote_resource_attributes)
         }
     }
 }

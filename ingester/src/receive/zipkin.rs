@@ -66,9 +66,10 @@ async fn ingest(metrics_guard: &RequestMetricsGuard<'_>, request: Request) -> Re
     let decode = move |reservation: &mut InFlightReservation, routing: RoutingContext<'_>| {
         let body = body::decompress(compression, body.clone(), limit, reservation)?;
         let mut budget = DecodeBudget::new(decoded_limit);
-        let decoded = match is_protobuf {
-            true => decode_protobuf(&body, arrival_ns, &mut budget)?,
-            false => decode_json(&String::from_utf8_lossy(&body), arrival_ns, &mut budget)?,
+        let decoded = if is_protobuf {
+            decode_protobuf(&body, arrival_ns, &mut budget)?
+        } else {
+            decode_json(&String::from_utf8_lossy(&body), arrival_ns, &mut budget)?
         };
 
         // Reserve memory for both the decoded spans and their encoded batches.

@@ -97,9 +97,10 @@ impl fmt::Display for DataSet {
         for series in &self.0 {
             write!(f, "  {:?}:", series.labels)?;
             for (t_ms, value) in &series.floats {
-                match value.to_bits() == stale_marker().to_bits() {
-                    true => write!(f, " {}:stale", seconds(*t_ms))?,
-                    false => write!(f, " {}:{value}", seconds(*t_ms))?,
+                if value.to_bits() == stale_marker().to_bits() {
+                    write!(f, " {}:stale", seconds(*t_ms))?
+                } else {
+                    write!(f, " {}:{value}", seconds(*t_ms))?
                 }
             }
             for (t_ms, value) in &series.histograms {

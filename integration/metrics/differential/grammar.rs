@@ -346,9 +346,8 @@ impl<'a> ExprGenerator<'a> {
                 let func = self.pick(&[F::ClampMin, F::ClampMax]);
                 self.call(func, |g| vec![g.vector(depth), g.scalar(1)])
             }
-            2 => self.call(F::Round, |g| match g.chance(0.5) {
-                true => vec![g.vector(depth)],
-                false => vec![g.vector(depth), g.literal()],
+            2 => self.call(F::Round, |g| {
+                if g.chance(0.5) { vec![g.vector(depth)] } else { vec![g.vector(depth), g.literal()] }
             }),
             3 => self.call(F::Vector, |g| vec![g.scalar(depth)]),
             4 | 5 => {
@@ -432,9 +431,10 @@ impl<'a> ExprGenerator<'a> {
             _ => inner,
         };
         let seconds = self.pick(&[20, 60, 150, 300, 600]);
-        let step = match self.chance(0.3) {
-            true => None,
-            false => Some(Duration::Constant(self.pick(&[5, 15, 30, 60, 77]) * 1000)),
+        let step = if self.chance(0.3) {
+            None
+        } else {
+            Some(Duration::Constant(self.pick(&[5, 15, 30, 60, 77]) * 1000))
         };
         let (offset, at) = self.time_modifiers();
         let range = Duration::Constant(seconds * 1000 + SUBQUERY_RANGE_EXTRA_MS);
@@ -446,10 +446,7 @@ impl<'a> ExprGenerator<'a> {
     }
 
     fn time_modifiers(&mut self) -> (Duration, Option<AtModifier>) {
-        let offset = match self.chance(0.15) {
-            true => self.pick(&[-120, -15, 7, 60, 300, 900]) * 1000,
-            false => 0,
-        };
+        let offset = if self.chance(0.15) { self.pick(&[-120, -15, 7, 60, 300, 900]) * 1000 } else { 0 };
         let at = match self.rng.random_range(0..40) {
             0 => Some(AtModifier::Start),
             1 => Some(AtModifier::End),

@@ -92,9 +92,10 @@ pub(super) async fn run(
             for time in [random_instant(&mut rng), random_range(&mut rng)] {
                 let query = TestQuery::new(text.clone(), time);
                 if let Some(reason) = compare_and_record(&servers, &query, &mut report).await? {
-                    let description = match report.differences.len() < MAX_SHRUNK_DIFFERENCES {
-                        true => shrink_difference(tricord, &servers, &data, query, reason).await?,
-                        false => format!("{} {:?}: {reason}", query.text, query.time),
+                    let description = if report.differences.len() < MAX_SHRUNK_DIFFERENCES {
+                        shrink_difference(tricord, &servers, &data, query, reason).await?
+                    } else {
+                        format!("{} {:?}: {reason}", query.text, query.time)
                     };
                     report.differences.push(format!("seed {seed}: {description}"));
                 }

@@ -87,17 +87,14 @@ impl QueryRunner {
     fn query_all_systems(&self, query: &str, grid: EvalGrid, is_instant: bool) -> Result<Vec<String>> {
         let seconds = |ms: i64| format!("{}", ms as f64 / 1000.0);
         let mut parameters = vec![("query", query.to_owned())];
-        let path = match is_instant {
-            true => {
-                parameters.push(("time", seconds(grid.start_ms)));
-                "/api/v1/query"
-            }
-            false => {
-                parameters.push(("start", seconds(grid.start_ms)));
-                parameters.push(("end", seconds(grid.end_ms)));
-                parameters.push(("step", seconds(grid.step_ms)));
-                "/api/v1/query_range"
-            }
+        let path = if is_instant {
+            parameters.push(("time", seconds(grid.start_ms)));
+            "/api/v1/query"
+        } else {
+            parameters.push(("start", seconds(grid.start_ms)));
+            parameters.push(("end", seconds(grid.end_ms)));
+            parameters.push(("step", seconds(grid.step_ms)));
+            "/api/v1/query_range"
         };
         let mut requests = JoinSet::new();
         for (index, system) in self.systems.iter().enumerate() {

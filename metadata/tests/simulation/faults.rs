@@ -222,9 +222,8 @@ impl SimCluster {
         self.faults.last_jump_ms = self.now_ms;
         let (by_ms, jumps_forward) = (self.rng.random_range(1..=MAX_JUMP_MS), self.rng.random_bool(0.5));
         let now_ms = self.now_ms;
-        self.on_node(victim, |node| match jumps_forward {
-            true => node.clock.jump(now_ms, by_ms),
-            false => node.clock.stall(now_ms, by_ms),
+        self.on_node(victim, |node| {
+            if jumps_forward { node.clock.jump(now_ms, by_ms) } else { node.clock.stall(now_ms, by_ms) }
         });
     }
 

@@ -68,9 +68,10 @@ impl RangeSplitter {
 
             let Range { start, end } = self.remaining;
             let length = (end - start).min(self.max_length.unwrap_or(i64::MAX));
-            let (slice, rest) = match self.is_forward {
-                true => (start..start + length, start + length..end),
-                false => (end - length..end, start..end - length),
+            let (slice, rest) = if self.is_forward {
+                (start..start + length, start + length..end)
+            } else {
+                (end - length..end, start..end - length)
             };
 
             let request = build_request(slice.clone());

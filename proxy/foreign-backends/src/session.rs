@@ -101,12 +101,13 @@ impl<'a> BackendSession<'a> {
         let mut failures = Vec::new();
         let mut is_incomplete = true;
         loop {
-            let read = match results.is_empty() {
-                true => reads.next().await,
-                false => match select(reads.next(), self.transport.wait_for_slow_replicas()).await {
+            let read = if results.is_empty() {
+                reads.next().await
+            } else {
+                match select(reads.next(), self.transport.wait_for_slow_replicas()).await {
                     Either::Left((read, _)) => read,
                     Either::Right(_) => None,
-                },
+                }
             };
             let Some(read) = read else { break };
 

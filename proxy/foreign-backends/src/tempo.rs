@@ -157,9 +157,12 @@ impl SearchRequests {
             session.warn("without a time range, Tempo searches only recent spans");
         }
 
-        let request = move |slice: Range<i64>| match has_range {
-            true => request.clone().param("start", slice.start).param("end", slice.end),
-            false => request.clone(),
+        let request = move |slice: Range<i64>| {
+            if has_range {
+                request.clone().param("start", slice.start).param("end", slice.end)
+            } else {
+                request.clone()
+            }
         };
 
         let Some((slice, response)) = self.splitter.send_next(session, request).await? else {

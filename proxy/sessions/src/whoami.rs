@@ -58,9 +58,10 @@ async fn whoami(
         tenants.insert(Tenant::DEFAULT.to_owned());
     }
 
-    let default_tenant = match client.can_list_tenants {
-        true => preferred_tenant(&active),
-        false => preferred_tenant(&tenants).or(tenants.first()),
+    let default_tenant = if client.can_list_tenants {
+        preferred_tenant(&active)
+    } else {
+        preferred_tenant(&tenants).or(tenants.first())
     };
 
     if tenants.len() > MAX_TENANTS {

@@ -136,9 +136,10 @@ impl RequestContext {
         let query_string = parts.uri.query().unwrap_or_default().as_bytes();
         let form_error =
             |reason: &dyn std::fmt::Display| Error::BadData(format!("invalid form body: {reason}"));
-        let form = match [Method::POST, Method::PUT].contains(&parts.method) {
-            true => FormEncoding::from_headers(&parts.headers).map_err(|reason| form_error(&reason))?,
-            false => None,
+        let form = if [Method::POST, Method::PUT].contains(&parts.method) {
+            FormEncoding::from_headers(&parts.headers).map_err(|reason| form_error(&reason))?
+        } else {
+            None
         };
         let params = match form {
             Some(form) => {

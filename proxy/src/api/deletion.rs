@@ -64,9 +64,10 @@ pub(super) async fn delete_records(
     let downsampled = delete::downsampling_warning(engine, tenant, &deletion).await;
     let has_matched = tricord_incidents::deletion::delete_records(engine, tenant, &deletion).await?;
 
-    let left_count = match deletion.log_query == requested.log_query {
-        true => Some(0),
-        false => delete::count_matches(engine, tenant, requested, MAX_COUNTED_LINES).await,
+    let left_count = if deletion.log_query == requested.log_query {
+        Some(0)
+    } else {
+        delete::count_matches(engine, tenant, requested, MAX_COUNTED_LINES).await
     };
     let warning = match left_count {
         Some(0) if has_matched => None,

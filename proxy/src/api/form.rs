@@ -100,9 +100,10 @@ fn decode_multipart(body: &[u8], boundary: &str) -> Result<Vec<(String, String)>
     let truncated = || "multipart body ends before its last boundary".to_owned();
     let mut pairs = Vec::new();
     // Skip the preamble before the first boundary.
-    let mut rest = match body.starts_with(delimiter) {
-        true => &body[delimiter.len()..],
-        false => split_once_bytes(body, &[b"\r\n", delimiter].concat()).ok_or_else(truncated)?.1,
+    let mut rest = if body.starts_with(delimiter) {
+        &body[delimiter.len()..]
+    } else {
+        split_once_bytes(body, &[b"\r\n", delimiter].concat()).ok_or_else(truncated)?.1
     };
     while !rest.starts_with(b"--") {
         let (_, part) = split_once_bytes(rest, b"\r\n").ok_or_else(truncated)?;

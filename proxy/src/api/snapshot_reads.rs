@@ -47,11 +47,10 @@ fn requested_snapshot<'a>(
         headers.get_all(SNAPSHOT_HEADER).iter().map(|value| value.to_str().unwrap_or("\u{fffd}"));
     let mut names = in_headers.chain(params.all(SNAPSHOT_PARAMETER)).filter(|name| !name.is_empty());
     let first = names.next();
-    match names.all(|name| Some(name) == first) {
-        true => Ok(first),
-        false => {
-            Err(Error::BadData("the request names several snapshots; a query can read only one".to_owned()))
-        }
+    if names.all(|name| Some(name) == first) {
+        Ok(first)
+    } else {
+        Err(Error::BadData("the request names several snapshots; a query can read only one".to_owned()))
     }
 }
 

@@ -105,10 +105,7 @@ pub(super) fn evaluate_lines(
             collector.set_scanning_cursor_group(false);
         }
 
-        match query.forward {
-            true => scan.start_ns = cursor_range.0,
-            false => scan.end_ns = cursor_range.1,
-        }
+        if query.forward { scan.start_ns = cursor_range.0 } else { scan.end_ns = cursor_range.1 }
     }
 
     reader.scan_logs(&scan, &mut collector)?;

@@ -154,9 +154,10 @@ impl ReplicaManager {
                     .then(|| state.machine.next_message(now_ms, peer.node))
                     .flatten()?;
                 let backlog_entries = plan.last.0.saturating_sub(plan.previous.seq.0);
-                let max_bytes = match for_in_sync {
-                    true => MAX_SHARD_BYTES,
-                    false => limits.entry(handle.id).or_default().update(backlog_entries),
+                let max_bytes = if for_in_sync {
+                    MAX_SHARD_BYTES
+                } else {
+                    limits.entry(handle.id).or_default().update(backlog_entries)
                 };
                 let entries = if backlog_entries > 0 {
                     state.tail.entries_after(plan.previous.seq, max_bytes)
@@ -228,9 +229,10 @@ impl ReplicaManager {
         };
 
         let started = self.now_ms();
-        let rpc_timeout = match for_in_sync {
-            true => Duration::from_millis(self.timing.follower_timeout_ms),
-            false => CATCH_UP_TIMEOUT,
+        let rpc_timeout = if for_in_sync {
+            Duration::from_millis(self.timing.follower_timeout_ms)
+        } else {
+            CATCH_UP_TIMEOUT
         };
         let response = match self.cluster.data_node(to) {
             Ok(node) => timeout(rpc_timeout, self.cluster.monitor_call(node.replicate(request))).await,

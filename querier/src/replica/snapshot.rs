@@ -83,9 +83,10 @@ impl ReplicaManager {
         let reading =
             tokio::task::spawn_blocking(move || replicas.read_snapshot(&source, epoch, to, &sender));
 
-        let sent = match status.resumes_snapshots {
-            true => self.send_resumable(handle, to, tenure, chunks).await,
-            false => send_in_one_call(&*node, handle, to, chunks).await,
+        let sent = if status.resumes_snapshots {
+            self.send_resumable(handle, to, tenure, chunks).await
+        } else {
+            send_in_one_call(&*node, handle, to, chunks).await
         };
         match sent {
             // A receiver that already has the data may respond before the last chunk is read.

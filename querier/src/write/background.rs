@@ -134,9 +134,10 @@ impl WriteJob {
             // Wait until all earlier entries are applied. No other entry can be appended between this wait
             // and the append, because `append_lock` is held.
             let last_seq = handle.inspect_machine(|machine| machine.last_position().seq);
-            match store.wait_applied(handle.id, last_seq, APPLY_TIMEOUT) {
-                true => validate(store),
-                false => Err(storage::Error::Cancelled),
+            if store.wait_applied(handle.id, last_seq, APPLY_TIMEOUT) {
+                validate(store)
+            } else {
+                Err(storage::Error::Cancelled)
             }
         };
         let epoch = handle.inspect_machine(|machine| machine.view().epoch);

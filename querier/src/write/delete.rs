@@ -64,10 +64,11 @@ impl WriteJob {
 
             // Check again, because another primary may have accepted writes during the lookup.
             self.writable_replica(shard, epoch)?;
-            match has_matching_series {
-                true => self.append(&handle, epoch, || store.validate_delete(shard, &self.tenant, deletion)),
+            if has_matching_series {
+                self.append(&handle, epoch, || store.validate_delete(shard, &self.tenant, deletion))
+            } else {
                 // The data may have been removed by a delete that is still replicating.
-                false => Ok(AppendOutcome::wait_for_last_entry(&handle, WriteCounts::default())),
+                Ok(AppendOutcome::wait_for_last_entry(&handle, WriteCounts::default()))
             }
         };
 

@@ -120,9 +120,10 @@ impl PartialEq for LabelMatcher {
 /// Formats the matcher as Alertmanager does in group keys. [`LabelMatcher::parse`] accepts the result.
 impl fmt::Display for LabelMatcher {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self.name().contains(parse::is_reserved) {
-            true => out.write_str(&parse::quote(self.name()))?,
-            false => out.write_str(self.name())?,
+        if self.name().contains(parse::is_reserved) {
+            out.write_str(&parse::quote(self.name()))?
+        } else {
+            out.write_str(self.name())?
         }
         write!(out, "{}{}", self.op().as_str(), parse::quote(self.value()))
     }

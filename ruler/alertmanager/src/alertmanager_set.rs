@@ -85,9 +85,12 @@ impl AlertmanagerSet {
             let mut labels = notification.labels.clone();
             let is_kept = relabel(&self.alert_relabel, &mut labels) && !labels.is_empty();
             enforce_tenant_label(&mut labels, &notification.tenant);
-            is_kept.then(|| match labels == notification.labels {
-                true => Arc::clone(notification),
-                false => Arc::new(Notification { labels, ..Notification::clone(notification) }),
+            is_kept.then(|| {
+                if labels == notification.labels {
+                    Arc::clone(notification)
+                } else {
+                    Arc::new(Notification { labels, ..Notification::clone(notification) })
+                }
             })
         };
         served.filter_map(relabel_one).collect()

@@ -46,9 +46,10 @@ impl RollupJob<'_> {
     /// Implements [`run_period`](tricord_ruler::ScheduledBackend::run_period) for a roll-up.
     pub(crate) async fn run_period(&self, period: Range<i64>) -> Result<PeriodOutput, Error> {
         self.store.save_info(self.interval_ms, JOURNAL_RETENTION_MS, Default::default()).await?;
-        match self.rollup.kind.is_cumulative() {
-            true => self.run_cumulative(period).await,
-            false => self.run_gauge(period).await,
+        if self.rollup.kind.is_cumulative() {
+            self.run_cumulative(period).await
+        } else {
+            self.run_gauge(period).await
         }
     }
 

@@ -59,9 +59,10 @@ impl TestProcess {
     }
 
     fn check_available(&self) -> Result<(), Error> {
-        match self.data.is_unavailable.load(Ordering::SeqCst) {
-            true => Err(Error::Unavailable("no quorum".to_owned())),
-            false => Ok(()),
+        if self.data.is_unavailable.load(Ordering::SeqCst) {
+            Err(Error::Unavailable("no quorum".to_owned()))
+        } else {
+            Ok(())
         }
     }
 }

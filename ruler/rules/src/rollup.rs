@@ -344,11 +344,10 @@ fn effective_grouping(grouping: &Grouping, rule_labels: &BTreeMap<String, String
 }
 
 fn check_limit(count: usize, limit: usize, unit: &str) -> Result<(), String> {
-    match count <= limit {
-        true => Ok(()),
-        false => {
-            Err(format!("the roll-up yields more than {limit} {unit}; keep fewer labels or split the rule"))
-        }
+    if count <= limit {
+        Ok(())
+    } else {
+        Err(format!("the roll-up yields more than {limit} {unit}; keep fewer labels or split the rule"))
     }
 }
 

@@ -14,9 +14,9 @@ use axum::response::{IntoResponse, Response};
 use axum::{Json, Router};
 use serde::Serialize;
 use serde_json::json;
-use tricord_model::text::decode_text;
 use tricord_api::{BindEndpoint, routes};
 use tricord_metadata_client::Precondition;
+use tricord_model::text::decode_text;
 use tricord_model::{HumanDuration, Tenant};
 use tricord_rules::{QueryLanguage, ReadOptions, RuleFile, RuleGroup, ScheduledRule};
 
@@ -82,11 +82,10 @@ impl ConfigApi {
     /// Returns a 404 with `text`. A read-only store uses a different message, so that clients do not offer
     /// editing.
     fn not_found(&self, text: &str) -> PlainTextError {
-        match self.context.groups.is_writable() {
-            true => (StatusCode::NOT_FOUND, format!("{text}\n")),
-            false => {
-                (StatusCode::NOT_FOUND, "not found; rule groups are read-only on this server\n".to_owned())
-            }
+        if self.context.groups.is_writable() {
+            (StatusCode::NOT_FOUND, format!("{text}\n"))
+        } else {
+            (StatusCode::NOT_FOUND, "not found; rule groups are read-only on this server\n".to_owned())
         }
     }
 
@@ -211,9 +210,10 @@ async fn list_groups(
 ) -> Result<Response, PlainTextError> {
     let set = api.all_groups().await?;
     let groups = groups_by_namespace(&set, &headers, None, query.as_deref())?;
-    match groups.is_empty() && api.flavor == ApiFlavor::Loki {
-        true => Err(api.not_found(NO_GROUPS_FOUND)),
-        false => yaml_response(&groups),
+    if groups.is_empty() && api.flavor == ApiFlavor::Loki {
+        Err(api.not_found(NO_GROUPS_FOUND))
+    } else {
+        yaml_response(&groups)
     }
 }
 
@@ -308,9 +308,10 @@ async fn delete_group(
     headers: HeaderMap,
 ) -> Result<Response, PlainTextError> {
     let key = GroupKey { tenant: request_tenant(&headers)?, namespace, name };
-    match api.all_groups().await?.groups.contains_key(&key) {
-        true => api.set_group(key, None, &headers).await,
-        false => Err(api.not_found(GROUP_NOT_FOUND)),
+    if api.all_groups().await?.groups.contains_key(&key) {
+        api.set_group(key, None, &headers).await
+    } else {
+        Err(api.not_found(GROUP_NOT_FOUND))
     }
 }
 

@@ -174,9 +174,10 @@ impl RulesFilter {
             }
         }
 
-        match !filter.next_token.is_empty() && filter.limit == 0 {
-            true => Err("group_next_token requires group_limit".to_owned()),
-            false => Ok(filter),
+        if !filter.next_token.is_empty() && filter.limit == 0 {
+            Err("group_next_token requires group_limit".to_owned())
+        } else {
+            Ok(filter)
         }
     }
 
@@ -313,9 +314,10 @@ impl RulesFilter {
             rendered["duration"] = json_seconds(alerting.for_ms);
             rendered["keepFiringFor"] = json_seconds(alerting.keep_firing_for_ms);
             rendered["annotations"] = json!(alerting.annotations);
-            rendered["alerts"] = match self.excludes_alerts {
-                true => Value::Null,
-                false => alerts.into_iter().map(render_alert).collect(),
+            rendered["alerts"] = if self.excludes_alerts {
+                Value::Null
+            } else {
+                alerts.into_iter().map(render_alert).collect()
             };
         }
         rendered

@@ -135,9 +135,10 @@ fn describe_responses(data: &Schema, schemas: &mut SchemaGenerator) -> Value {
     let mut responses = Map::new();
     responses
         .insert("default".to_owned(), with_json("An error.", schemas.subschema_for::<ApiError>().to_value()));
-    match is_unit(data) {
-        true => responses.insert("204".to_owned(), json!({ "description": "Success." })),
-        false => responses.insert("200".to_owned(), with_json("Success.", envelope)),
+    if is_unit(data) {
+        responses.insert("204".to_owned(), json!({ "description": "Success." }))
+    } else {
+        responses.insert("200".to_owned(), with_json("Success.", envelope))
     };
     responses.into()
 }

@@ -71,12 +71,13 @@ impl AuditRecord {
             return None;
         }
 
-        match is_error {
-            false => Some("success"),
-            true if self.client.is_none() && (is_denied || self.route.access == RouteAccess::Public) => None,
-            true if is_denied => Some("denied"),
-            true => Some("failure"),
+        if !is_error {
+            return Some("success");
         }
+        if self.client.is_none() && (is_denied || self.route.access == RouteAccess::Public) {
+            return None;
+        }
+        Some(if is_denied { "denied" } else { "failure" })
     }
 }
 

@@ -461,12 +461,13 @@ impl Authenticator {
         }
         if let (Some(may_call), Some(PeerRoles(roles))) = (self.authorize_peer, request.extensions().get()) {
             let method = request.uri().path();
-            return match may_call(roles, method) {
-                true => Ok(request),
-                false => Err(AuthRejection::Forbidden(format!(
+            return if may_call(roles, method) {
+                Ok(request)
+            } else {
+                Err(AuthRejection::Forbidden(format!(
                     "a certificate for role {} is not authorized to call {method}",
                     roles.join(" and ")
-                ))),
+                )))
             };
         }
 

@@ -103,9 +103,10 @@ impl TokenTable {
     pub(crate) fn from_credentials(credentials: &TokenCredentials) -> Self {
         let mut tokens = Self::default();
         for (name, credential) in credentials {
-            let grant = match credential.is_browser_token() {
-                true => TokenGrant::for_browsers(credential.tenants.clone(), credential.origins.clone()),
-                false => TokenGrant::new(credential.tenants.clone(), credential.rights.clone()),
+            let grant = if credential.is_browser_token() {
+                TokenGrant::for_browsers(credential.tenants.clone(), credential.origins.clone())
+            } else {
+                TokenGrant::new(credential.tenants.clone(), credential.rights.clone())
             };
             for hash in credential.secrets.keys() {
                 tokens.add(name, hash, &grant);

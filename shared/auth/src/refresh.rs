@@ -63,9 +63,10 @@ impl RefreshCoalescer {
         }
         let now = Instant::now();
         let succeeded = refresh().await;
-        match succeeded {
-            true => last_refresh.succeeded_at = Some(now),
-            false => last_refresh.failed_at = Some(Instant::now()),
+        if succeeded {
+            last_refresh.succeeded_at = Some(now)
+        } else {
+            last_refresh.failed_at = Some(Instant::now())
         }
         succeeded
     }

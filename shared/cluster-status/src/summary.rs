@@ -255,9 +255,10 @@ impl ClusterView {
 fn drain_message(view: &ClusterView, node: &NodeView) -> Option<(HealthLevel, String)> {
     let (id, drain) = (node.id, node.drain.as_ref()?);
     if drain.left == 0 {
-        let text = match node.alive {
-            true => format!("node {id} is drained and {}", view.shutdown_advice(id)),
-            false => format!("node {id} is drained and shut down"),
+        let text = if node.alive {
+            format!("node {id} is drained and {}", view.shutdown_advice(id))
+        } else {
+            format!("node {id} is drained and shut down")
         };
         return Some((HealthLevel::Ok, text));
     }
@@ -310,14 +311,18 @@ pub(super) fn pending_steps(shard: &ShardView, alive: &HashSet<u64>, demoted: &H
     for node in shard.in_sync.iter().filter(|node| !alive.contains(node)) {
         messages.push(format!("node {node} is unreachable"));
     }
-    messages.extend(shard.joining.iter().map(|node| match demoted.contains(node) {
-        true => format!("node {node} is demoted"),
-        false => join_progress(shard, *node, alive.contains(node)) + copy_attempts(shard, *node).as_str(),
+    messages.extend(shard.joining.iter().map(|node| {
+        if demoted.contains(node) {
+            format!("node {node} is demoted")
+        } else {
+            join_progress(shard, *node, alive.contains(node)) + copy_attempts(shard, *node).as_str()
+        }
     }));
     for node in &shard.waiting {
-        messages.push(match alive.contains(node) {
-            true => format!("node {node} is queued to receive a replica"),
-            false => format!("node {node} is unreachable"),
+        messages.push(if alive.contains(node) {
+            format!("node {node} is queued to receive a replica")
+        } else {
+            format!("node {node} is unreachable")
         });
     }
     for node in &shard.leaving {

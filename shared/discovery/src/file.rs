@@ -80,9 +80,10 @@ fn read_targets(path: &Path) -> Result<Vec<Arc<LabelSet>>, String> {
     let text = decode_text(&bytes).map_err(|error| format!("{}: {error}", path.display()))?;
 
     let is_json = path.extension().is_some_and(|extension| extension.eq_ignore_ascii_case("json"));
-    let groups: Result<Option<Vec<Option<TargetGroup>>>, String> = match is_json {
-        true => serde_json::from_str(&text).map_err(|error| error.to_string()),
-        false => tricord_yaml::from_str(&text).map_err(|error| error.to_string()),
+    let groups: Result<Option<Vec<Option<TargetGroup>>>, String> = if is_json {
+        serde_json::from_str(&text).map_err(|error| error.to_string())
+    } else {
+        tricord_yaml::from_str(&text).map_err(|error| error.to_string())
     };
     let groups = groups.and_then(|groups| {
         let groups: Option<Vec<TargetGroup>> = groups.into_iter().flatten().collect();

@@ -219,9 +219,10 @@ impl LogLines {
     pub fn sort_and_truncate(&mut self, limit: usize, forward: bool) {
         // A stable sort is fast on presorted runs, and preserves each shard's order of lines with the same
         // stream and timestamp.
-        match forward {
-            true => self.lines.sort_by_key(|line| (line.time_ns, line.stream)),
-            false => self.lines.sort_by_key(|line| std::cmp::Reverse((line.time_ns, line.stream))),
+        if forward {
+            self.lines.sort_by_key(|line| (line.time_ns, line.stream))
+        } else {
+            self.lines.sort_by_key(|line| std::cmp::Reverse((line.time_ns, line.stream)))
         }
 
         if self.lines.len() > limit {

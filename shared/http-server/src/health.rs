@@ -145,9 +145,12 @@ mod tests {
         let health = HealthChecks::new();
         let joined = Arc::new(AtomicBool::new(false));
         let is_joined = joined.clone();
-        health.add_check("shards", move || match is_joined.load(Ordering::SeqCst) {
-            true => Ok(()),
-            false => Err("3 of 64 shards are not in sync".to_owned()),
+        health.add_check("shards", move || {
+            if is_joined.load(Ordering::SeqCst) {
+                Ok(())
+            } else {
+                Err("3 of 64 shards are not in sync".to_owned())
+            }
         });
         let router = health.router(&Metrics::new());
         let probe = async || {

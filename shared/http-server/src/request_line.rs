@@ -115,9 +115,12 @@ fn escape_target(target: &[u8]) -> Option<Vec<u8>> {
     let needs_escape =
         |byte: &u8| matches!(byte, b'"' | b'<' | b'>' | b'`' | 0x7f) || !(is_utf8 || byte.is_ascii());
     target.iter().any(needs_escape).then(|| {
-        let escaped = target.iter().flat_map(|byte| match needs_escape(byte) {
-            true => percent_encode_byte(*byte).as_bytes(),
-            false => std::slice::from_ref(byte),
+        let escaped = target.iter().flat_map(|byte| {
+            if needs_escape(byte) {
+                percent_encode_byte(*byte).as_bytes()
+            } else {
+                std::slice::from_ref(byte)
+            }
         });
         escaped.copied().collect()
     })
@@ -230,9 +233,10 @@ impl<S: AsyncWrite + Unpin> RequestLineFilter<S> {
 impl<S: AsyncWrite + Unpin> AsyncWrite for RequestLineFilter<S> {
     fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
-        match ready!(this.poll_reject(context))? {
-            true => Poll::Ready(Ok(bytes.len())),
-            false => Pin::new(&mut this.stream).poll_write(context, bytes),
+        if ready!(this.poll_reject(context))? {
+            Poll::Ready(Ok(bytes.len()))
+        } else {
+            Pin::new(&mut this.stream).poll_write(context, bytes)
         }
     }
 
@@ -242,9 +246,10 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for RequestLineFilter<S> {
         slices: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         let this = self.get_mut();
-        match ready!(this.poll_reject(context))? {
-            true => Poll::Ready(Ok(slices.iter().map(|slice| slice.len()).sum())),
-            false => Pin::new(&mut this.stream).poll_write_vectored(context, slices),
+        if ready!(this.poll_reject(context))? {
+            Poll::Ready(Ok(slices.iter().map(|slice| slice.len()).sum()))
+        } else {
+            Pin::new(&mut this.stream).poll_write_vectored(context, slices)
         }
     }
 

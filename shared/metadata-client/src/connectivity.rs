@@ -77,10 +77,7 @@ impl ConnectivityTracker {
     /// Fails with a user-facing message if no shard map has been received yet.
     pub(crate) fn check(&self) -> Result<(), String> {
         let state = self.0.lock();
-        match state.cluster_id.is_empty() {
-            true => Err(no_map_message(&state.format_errors())),
-            false => Ok(()),
-        }
+        if state.cluster_id.is_empty() { Err(no_map_message(&state.format_errors())) } else { Ok(()) }
     }
 }
 

@@ -64,11 +64,10 @@ impl NodeReports {
                  unreachable nodes"
             ));
         }
-        match self.map.is_placed() {
-            true => Ok(()),
-            false => {
-                conflict("not every shard has a primary; the cluster was never fully initialized".to_owned())
-            }
+        if self.map.is_placed() {
+            Ok(())
+        } else {
+            conflict("not every shard has a primary; the cluster was never fully initialized".to_owned())
         }
     }
 

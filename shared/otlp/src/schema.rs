@@ -74,9 +74,12 @@ impl MessageSchema {
     #[inline]
     pub fn field_by_json_name(&self, name: &str) -> Option<&'static FieldSchema> {
         let found = self.fields.iter().find(|field| field.json_name == name);
-        found.or_else(|| match name.contains('_') {
-            true => self.fields.iter().find(|field| is_snake_case_of(name, field.json_name)),
-            false => None,
+        found.or_else(|| {
+            if name.contains('_') {
+                self.fields.iter().find(|field| is_snake_case_of(name, field.json_name))
+            } else {
+                None
+            }
         })
     }
 }

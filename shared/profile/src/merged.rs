@@ -122,9 +122,10 @@ impl ProfileMerger {
     /// profile of each table.
     pub fn add_profile(&mut self, symbols: &Symbols, profile: &Profile) {
         let labels = &profile.header.labels;
-        let weight = match self.weights.is_empty() {
-            true => 1,
-            false => self.weights.get(&weight_key(labels)).copied().map_or(0, u64::from),
+        let weight = if self.weights.is_empty() {
+            1
+        } else {
+            self.weights.get(&weight_key(labels)).copied().map_or(0, u64::from)
         };
 
         self.sums.resize(symbols.stack_count(), 0);

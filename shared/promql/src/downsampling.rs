@@ -148,9 +148,10 @@ impl DownsamplingPass<'_> {
 fn overlay_range(old: &[DownsampledRange], covered: DownsampledRange, info: &mut DownsamplingInfo) {
     let mut next_ms = covered.from_ms;
     for range in old {
-        let from_ms = match range.interval_ms >= covered.interval_ms {
-            true => range.from_ms,
-            false => range.from_ms.max(covered.until_ms.saturating_add(1)),
+        let from_ms = if range.interval_ms >= covered.interval_ms {
+            range.from_ms
+        } else {
+            range.from_ms.max(covered.until_ms.saturating_add(1))
         };
         if from_ms > range.until_ms {
             continue;

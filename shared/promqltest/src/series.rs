@@ -141,9 +141,10 @@ pub(super) fn parse_labels(cursor: &mut TextCursor<'_>) -> Result<Labels, String
             return Ok(builder.finish());
         }
         let is_quoted = matches!(cursor.peek(), Some('"' | '\'' | '`'));
-        let name = match is_quoted {
-            true => cursor.parse_quoted()?,
-            false => cursor.take_while(|c| c.is_alphanumeric() || c == '_' || c == ':').to_owned(),
+        let name = if is_quoted {
+            cursor.parse_quoted()?
+        } else {
+            cursor.take_while(|c| c.is_alphanumeric() || c == '_' || c == ':').to_owned()
         };
         cursor.skip_space();
         if cursor.eat("=") {

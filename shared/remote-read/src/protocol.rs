@@ -118,9 +118,10 @@ fn read_frame(body: &mut impl Read, frame: &mut Vec<u8>) -> Result<(), Error> {
     if body.by_ref().take(len).read_to_end(frame)? as u64 != len {
         return Err(Error::corrupt("the response is truncated; check the log of the source"));
     }
-    match crc32c::crc32c(frame) == u32::from_be_bytes(checksum) {
-        true => Ok(()),
-        false => Err(Error::corrupt("checksum mismatch")),
+    if crc32c::crc32c(frame) == u32::from_be_bytes(checksum) {
+        Ok(())
+    } else {
+        Err(Error::corrupt("checksum mismatch"))
     }
 }
 

@@ -153,9 +153,10 @@ fn missing_file_affects_only_its_keys() {
         .is_err()
     );
     for read_only in [true, false] {
-        let rocks = match read_only {
-            true => RocksDb::open_read_only(&dir.path().join("db"), &options).unwrap(),
-            false => RocksDb::open(&dir.path().join("db"), &options).unwrap(),
+        let rocks = if read_only {
+            RocksDb::open_read_only(&dir.path().join("db"), &options).unwrap()
+        } else {
+            RocksDb::open(&dir.path().join("db"), &options).unwrap()
         };
         let found = |key: &[u8]| rocks.get("plain", key).map(|value| value.is_some());
         assert!(found(&[0, 1]).unwrap() && found(&[3, 1]).unwrap());

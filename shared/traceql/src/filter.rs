@@ -56,9 +56,10 @@ impl SpanFilter {
         collect_conjuncts(expr, &mut operands);
         // If the filter has no `||`, all event conditions must match the same event, and all link conditions
         // the same link. With `||`, they may match different events or links.
-        let node = match contains_or(expr) {
-            true => compile(expr),
-            false => conjunction(operands.into_iter().map(compile).collect()),
+        let node = if contains_or(expr) {
+            compile(expr)
+        } else {
+            conjunction(operands.into_iter().map(compile).collect())
         };
         Self { node }
     }
@@ -435,9 +436,10 @@ impl<'a> EvalContext<'a> {
                     Value::Text(text) => regex.is_match(text) != *negated,
                     _ => false,
                 };
-                match negated {
-                    true => !values.items.is_empty() && values.items.iter().all(matches),
-                    false => values.items.iter().any(matches),
+                if *negated {
+                    !values.items.is_empty() && values.items.iter().all(matches)
+                } else {
+                    values.items.iter().any(matches)
                 }
             }
             FilterNode::Binary(op, left, right) if op.is_comparison() => {

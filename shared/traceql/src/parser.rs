@@ -135,9 +135,10 @@ impl<'a> QueryParser<'a> {
     /// Counts an operator or stage against `MAX_OPERATORS`.
     fn count_operator(&mut self) -> ParseResult<()> {
         self.operators += 1;
-        match self.operators > MAX_OPERATORS {
-            true => Err(self.error(format!("query has more than {MAX_OPERATORS} operators"))),
-            false => Ok(()),
+        if self.operators > MAX_OPERATORS {
+            Err(self.error(format!("query has more than {MAX_OPERATORS} operators")))
+        } else {
+            Ok(())
         }
     }
 

@@ -178,9 +178,10 @@ impl Display for Attribute {
         let is_unquoted_char = |c: char| !is_name_terminator(c) && c != '"' && !c.is_control();
         // A dot followed by a digit would be parsed as a number.
         let is_number = *scope == Scope::Any && name.starts_with(|c: char| c.is_ascii_digit());
-        match name.chars().all(is_unquoted_char) && !is_number {
-            true => f.write_str(name),
-            false => write_quoted(name, f),
+        if name.chars().all(is_unquoted_char) && !is_number {
+            f.write_str(name)
+        } else {
+            write_quoted(name, f)
         }
     }
 }

@@ -117,9 +117,10 @@ impl SamplingRule {
         let mut conjuncts = Vec::new();
         collect_conjuncts(expr, &mut conjuncts);
         let roots: Vec<Option<&str>> = conjuncts.iter().map(|expr| root_service(expr)).collect();
-        match roots.iter().flatten().any(|root| *root != service) {
-            true => None,
-            false => Some(roots.iter().all(Option::is_some)),
+        if roots.iter().flatten().any(|root| *root != service) {
+            None
+        } else {
+            Some(roots.iter().all(Option::is_some))
         }
     }
 }

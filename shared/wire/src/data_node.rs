@@ -133,9 +133,10 @@ impl DataNode for RemoteDataNode {
         let timeout_ms = request.timeout_ms;
         let is_dictionary = agent_dictionary::is_archive(&request.tenant);
         let (mut client, request) = (self.client.clone(), with_timeout(request, timeout_ms));
-        let response = match is_dictionary {
-            true => client.delete_agent_dictionary(request).await?,
-            false => client.delete(request).await?,
+        let response = if is_dictionary {
+            client.delete_agent_dictionary(request).await?
+        } else {
+            client.delete(request).await?
         };
         Ok(response.into_inner())
     }
@@ -201,9 +202,10 @@ impl DataNode for RemoteDataNode {
         let timeout_ms = request.timeout_ms;
         let is_dictionary = agent_dictionary::is_archive(&request.tenant);
         let (mut client, request) = (self.client.clone(), with_timeout(request, timeout_ms));
-        let response = match is_dictionary {
-            true => client.read_agent_dictionary(request).await?,
-            false => client.execute(request).await?,
+        let response = if is_dictionary {
+            client.read_agent_dictionary(request).await?
+        } else {
+            client.execute(request).await?
         };
         Ok(response.into_inner().map(|chunk| chunk.map_err(Error::from)).boxed())
     }

@@ -51,9 +51,12 @@ fn rejects_member(session: &dyn Session, filter: &Expr, column: &str, name: &str
         return Ok(false);
     }
 
-    let constant = filter.clone().rewrite_down(|expr| match is_label(&expr) {
-        true => Ok(Transformed::yes(lit(ScalarValue::Utf8View(Some(name.to_owned()))))),
-        false => Ok(Transformed::no(expr)),
+    let constant = filter.clone().rewrite_down(|expr| {
+        if is_label(&expr) {
+            Ok(Transformed::yes(lit(ScalarValue::Utf8View(Some(name.to_owned())))))
+        } else {
+            Ok(Transformed::no(expr))
+        }
     })?;
     // This fails if the filter also reads a column.
     let constant = session.create_physical_expr(constant.data, &DFSchema::empty())?;

@@ -126,18 +126,20 @@ impl QueryChecker {
         let uses = uses.saturating_mul(self.uses.last().copied().unwrap_or(1));
         self.uses.push(uses);
         self.copied_expressions = self.copied_expressions.saturating_add(size.saturating_mul(uses - 1));
-        match self.copied_expressions > MAX_COPIED_EXPRESSIONS {
-            true => ControlFlow::Break(too_complex(&format!("{MAX_COPIED_EXPRESSIONS} repeated operators"))),
-            false => ControlFlow::Continue(()),
+        if self.copied_expressions > MAX_COPIED_EXPRESSIONS {
+            ControlFlow::Break(too_complex(&format!("{MAX_COPIED_EXPRESSIONS} repeated operators")))
+        } else {
+            ControlFlow::Continue(())
         }
     }
 
     fn add_relations(&mut self, count: usize) -> ControlFlow<SqlError> {
         let Some(total) = self.open_queries.last_mut() else { return ControlFlow::Continue(()) };
         *total += count;
-        match *total > MAX_RELATIONS {
-            true => ControlFlow::Break(too_complex(&format!("{MAX_RELATIONS} tables and subqueries"))),
-            false => ControlFlow::Continue(()),
+        if *total > MAX_RELATIONS {
+            ControlFlow::Break(too_complex(&format!("{MAX_RELATIONS} tables and subqueries")))
+        } else {
+            ControlFlow::Continue(())
         }
     }
 }
@@ -232,11 +234,10 @@ impl VisitorMut for QueryChecker {
         self.enter(uses * key_uses, size)?;
 
         self.depth += 1;
-        match self.depth > MAX_EXPRESSION_DEPTH {
-            true => ControlFlow::Break(too_complex(&format!(
-                "{MAX_EXPRESSION_DEPTH} nested or chained operators"
-            ))),
-            false => ControlFlow::Continue(()),
+        if self.depth > MAX_EXPRESSION_DEPTH {
+            ControlFlow::Break(too_complex(&format!("{MAX_EXPRESSION_DEPTH} nested or chained operators")))
+        } else {
+            ControlFlow::Continue(())
         }
     }
 

@@ -178,9 +178,10 @@ impl GroupTable<'_> {
 
         let mut columns = self.keys.emit(EmitTo::All)?;
         for accumulator in &mut self.accumulators {
-            match self.aggregation.is_partial {
-                true => columns.extend(accumulator.state(EmitTo::All)?),
-                false => columns.push(accumulator.evaluate(EmitTo::All)?),
+            if self.aggregation.is_partial {
+                columns.extend(accumulator.state(EmitTo::All)?)
+            } else {
+                columns.push(accumulator.evaluate(EmitTo::All)?)
             }
         }
         record_batch(&self.aggregation.output_schema, columns, group_count).map(Some)

@@ -86,9 +86,10 @@ impl RowBlock for LabeledBlock<'_> {
                     &UInt32Array::from(vec![0; count]),
                     None,
                 );
-                match label.keeps_stored {
-                    true => coalesce(&self.block.column(column, rows)?, &names.map_err(Error::internal)?),
-                    false => names,
+                if label.keeps_stored {
+                    coalesce(&self.block.column(column, rows)?, &names.map_err(Error::internal)?)
+                } else {
+                    names
                 }
             }
             ScanColumn::Member(name, key)

@@ -34,9 +34,12 @@ impl BlockExpression {
         columns.sort_unstable();
         columns.dedup();
 
-        let field = |(index, field): (usize, &Arc<Field>)| match columns.contains(&index) {
-            true => Field::new(field.name(), field.data_type().clone(), true),
-            false => Field::new("", DataType::Null, true),
+        let field = |(index, field): (usize, &Arc<Field>)| {
+            if columns.contains(&index) {
+                Field::new(field.name(), field.data_type().clone(), true)
+            } else {
+                Field::new("", DataType::Null, true)
+            }
         };
         let schema = Schema::new(input.fields().iter().enumerate().map(field).collect::<Vec<_>>());
         Self { expr: Arc::clone(expr), columns, schema: Arc::new(schema), is_volatile: is_volatile(expr) }

@@ -120,9 +120,10 @@ impl OverloadedFunction {
         size.finish(args.number_rows)?;
 
         let array = output_array(outputs, overload.result)?;
-        match is_constant {
-            true => ScalarValue::try_from_array(&array, 0).map(ColumnarValue::Scalar),
-            false => Ok(ColumnarValue::Array(array)),
+        if is_constant {
+            ScalarValue::try_from_array(&array, 0).map(ColumnarValue::Scalar)
+        } else {
+            Ok(ColumnarValue::Array(array))
         }
     }
 }

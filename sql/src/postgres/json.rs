@@ -95,9 +95,12 @@ fn follow_path<'a>(json: &'a str, path: ListInput<'_>) -> Option<&'a str> {
     if path.iter().len() > tree::MAX_DEPTH {
         return None;
     }
-    path.texts().try_fold(scan::value(json)?, |json, step| match json.starts_with('[') {
-        true => scan::element(json, step?.parse().ok()?),
-        false => scan::member(json, step?),
+    path.texts().try_fold(scan::value(json)?, |json, step| {
+        if json.starts_with('[') {
+            scan::element(json, step?.parse().ok()?)
+        } else {
+            scan::member(json, step?)
+        }
     })
 }
 

@@ -198,9 +198,10 @@ impl Pattern {
                 found = longest.find(Search::new(text).range(found.start()..).anchored(Anchored::Yes))?;
             }
 
-            position = match found.is_empty() {
-                true => text.get(found.end()..)?.chars().next().map(|next| found.end() + next.len_utf8()),
-                false => Some(found.end()),
+            position = if found.is_empty() {
+                text.get(found.end()..)?.chars().next().map(|next| found.end() + next.len_utf8())
+            } else {
+                Some(found.end())
             };
             Some(found.range())
         })
@@ -296,9 +297,10 @@ fn replace(
     for found in pattern.matches(text, Some(0)).take(limit) {
         result.extend(text.get(copied..found.start));
         copied = found.end;
-        match has_escapes {
-            true => expand(replacement, text, &pattern.groups(text, found), &mut result),
-            false => result.push_str(replacement),
+        if has_escapes {
+            expand(replacement, text, &pattern.groups(text, found), &mut result)
+        } else {
+            result.push_str(replacement)
         }
         check_value_size("regexp_replace()", result.len() as f64, false)?;
     }

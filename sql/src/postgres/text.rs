@@ -83,9 +83,12 @@ fn map_ascii(arguments: &[ColumnarValue], change: fn(&mut str)) -> Option<Column
 
 fn initcap(text: &str) -> String {
     let mut is_in_word = false;
-    let change = |character: char| match std::mem::replace(&mut is_in_word, character.is_alphanumeric()) {
-        true => lower(character),
-        false => upper(character),
+    let change = |character: char| {
+        if std::mem::replace(&mut is_in_word, character.is_alphanumeric()) {
+            lower(character)
+        } else {
+            upper(character)
+        }
     };
     text.chars().map(change).collect()
 }
@@ -163,9 +166,10 @@ fn unescape(mut rest: &[u8]) -> Option<Vec<u8>> {
 }
 
 fn check_encoding(encoding: &str) -> Result<()> {
-    match ["utf8", "utf-8"].iter().any(|name| name.eq_ignore_ascii_case(encoding)) {
-        true => Ok(()),
-        false => exec_err!("the encoding \"{encoding}\" is not supported; use UTF8"),
+    if ["utf8", "utf-8"].iter().any(|name| name.eq_ignore_ascii_case(encoding)) {
+        Ok(())
+    } else {
+        exec_err!("the encoding \"{encoding}\" is not supported; use UTF8")
     }
 }
 

@@ -50,12 +50,10 @@ pub(super) async fn run(
         recover: None,
     };
     let request_timeout = arguments.connection.timeout;
-    let outcome = match arguments.if_absent {
-        true => create_if_absent(cluster, request, request_timeout).await,
-        false => cluster
-            .init(request, request_timeout)
-            .await
-            .map(|response| InitOutcome::Created(response.cluster_id)),
+    let outcome = if arguments.if_absent {
+        create_if_absent(cluster, request, request_timeout).await
+    } else {
+        cluster.init(request, request_timeout).await.map(|response| InitOutcome::Created(response.cluster_id))
     };
     let (cluster_id, is_new, member_summary) = match outcome.context("cannot create the cluster")? {
         InitOutcome::Created(cluster_id) => (cluster_id, true, String::new()),

@@ -74,7 +74,8 @@ pub(super) async fn run(
     }
     for (address, member) in members.iter().zip(&identities) {
         let name = format!("metadata member {address}");
-        check_peer_level(&name, member.format_level, node_reports.map.format_level).map_err(anyhow::Error::msg)?;
+        check_peer_level(&name, member.format_level, node_reports.map.format_level)
+            .map_err(anyhow::Error::msg)?;
     }
 
     let cluster_id = &node_reports.map.cluster_id;

@@ -109,7 +109,8 @@ pub(crate) fn all() -> &'static [SettingSpec] {
         let schema = inline.into_generator().into_root_schema_for::<Settings>().to_value();
         let mut settings = Vec::new();
         // Iterate over the serialized defaults, because the schema does not preserve field order.
-        let defaults = serde_json::to_string(&Settings::default()).and_then(|json| serde_json::from_str(&json));
+        let defaults =
+            serde_json::to_string(&Settings::default()).and_then(|json| serde_json::from_str(&json));
         if let Ok(OrderedValue::Map(defaults)) = defaults {
             collect_settings(defaults, &schema, "", &mut settings);
         }
@@ -118,7 +119,12 @@ pub(crate) fn all() -> &'static [SettingSpec] {
     &ALL
 }
 
-fn collect_settings(defaults: impl IntoIterator<Item = (String, OrderedValue)>, schema: &Value, prefix: &str, settings: &mut Vec<SettingSpec>) {
+fn collect_settings(
+    defaults: impl IntoIterator<Item = (String, OrderedValue)>,
+    schema: &Value,
+    prefix: &str,
+    settings: &mut Vec<SettingSpec>,
+) {
     for (name, default) in defaults {
         let path = format!("{prefix}{name}");
         let schema = &schema["properties"][&name];

@@ -58,15 +58,21 @@ impl SampleWriter for IngesterResultWriter {
         let result =
             self.0.write(tenant, DecodedRequest { batch, ..DecodedRequest::default() }, "rules").await;
         let rejected = result
-            .map_err(|error| match error.retryable() {
-                true => BackendError::Transient(error.to_string()),
-                false => BackendError::Permanent(error.to_string()),
+            .map_err(|error| {
+                if error.retryable() {
+                    BackendError::Transient(error.to_string())
+                } else {
+                    BackendError::Permanent(error.to_string())
+                }
             })?
             .rejected;
 
-        Ok(rejected.is_failure().then(|| match rejected.reasons.is_empty() {
-            true => format!("{} samples were rejected", rejected.samples),
-            false => rejected.reasons.join("; "),
+        Ok(rejected.is_failure().then(|| {
+            if rejected.reasons.is_empty() {
+                format!("{} samples were rejected", rejected.samples)
+            } else {
+                rejected.reasons.join("; ")
+            }
         }))
     }
 }

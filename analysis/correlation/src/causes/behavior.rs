@@ -58,9 +58,10 @@ struct EventChange {
 
 impl EventChange {
     fn affects(&self, observation: &Observation) -> bool {
-        match self.has_appeared {
-            true => observation.any_events.binary_search(&self.event).is_ok(),
-            false => observation.common_events.binary_search(&self.event).is_err(),
+        if self.has_appeared {
+            observation.any_events.binary_search(&self.event).is_ok()
+        } else {
+            observation.common_events.binary_search(&self.event).is_err()
         }
     }
 }
@@ -250,16 +251,18 @@ fn explain(samples: &SampleComparison, key: &OperationKey, change: EventChange) 
         (SpanEvent::Phrase { words: [first, second], line, is_error }, has_appeared) => {
             let filters = [phrase_filter(line, [first, second]), level_filter(*is_error)].join(" ");
             let query = format!("{} {filters}", key.service.log_selector());
-            match has_appeared {
-                true => (NewLog, format!("logs a new line like {line:?}"), Logql, query),
-                false => (MissingLog, format!("omits its usual line like {line:?}"), Logql, query),
+            if has_appeared {
+                (NewLog, format!("logs a new line like {line:?}"), Logql, query)
+            } else {
+                (MissingLog, format!("omits its usual line like {line:?}"), Logql, query)
             }
         }
         (SpanEvent::Child(name), has_appeared) => {
             let query = format!("{{ {operation} }} > {{ name = {} }}", quote(name));
-            match has_appeared {
-                true => (NewSpan, format!("has a new child span {name}"), Traceql, query),
-                false => (MissingSpan, format!("omits its usual child span {name}"), Traceql, query),
+            if has_appeared {
+                (NewSpan, format!("has a new child span {name}"), Traceql, query)
+            } else {
+                (MissingSpan, format!("omits its usual child span {name}"), Traceql, query)
             }
         }
         (SpanEvent::Callee(callee), _) => {

@@ -176,9 +176,10 @@ impl BlameContext<'_> {
         let others = suspects.iter().enumerate().filter(|(_, cause)| cause.entity != effect.entity);
         let explanations = others.filter_map(|(index, cause)| {
             let is_called = self.depends_on(&service, &downstream, cause);
-            let strength = match is_called && self.explains_caller(effect, symptom, cause) {
-                true => cause.harm.total(),
-                false => self.assumed_strength(effect, symptom, cause)?,
+            let strength = if is_called && self.explains_caller(effect, symptom, cause) {
+                cause.harm.total()
+            } else {
+                self.assumed_strength(effect, symptom, cause)?
             };
             Some((strength, (index, is_called)))
         });

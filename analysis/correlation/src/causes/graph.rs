@@ -338,18 +338,14 @@ impl CallGraph {
 
             let own_excess = HarmKind::ALL.map(|kind| {
                 let positive = |excess: Excess| excess[kind as usize].max(0.0);
-                let (total, downstream): (f64, f64) = match self.operation(index).role.is_inbound() {
-                    true => (
+                let (total, downstream): (f64, f64) = if self.operation(index).role.is_inbound() {
+                    (
                         positive(node.excess),
                         node.outbound.iter().map(|call| positive(self.groups[*call].excess)).sum(),
-                    ),
-                    false => {
-                        let callees = self.callee_nodes(index).into_iter();
-                        (
-                            positive(group.excess),
-                            callees.map(|callee| positive(self.nodes[callee].excess)).sum(),
-                        )
-                    }
+                    )
+                } else {
+                    let callees = self.callee_nodes(index).into_iter();
+                    (positive(group.excess), callees.map(|callee| positive(self.nodes[callee].excess)).sum())
                 };
                 if total > downstream { positive(group.excess) * (1.0 - downstream / total) } else { 0.0 }
             });

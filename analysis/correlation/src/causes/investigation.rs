@@ -139,9 +139,10 @@ impl<'a> Investigation<'a> {
             .filter(|one| one.is_unexplained_failure());
         let may_be_called = |service: &&ServiceId| {
             failures.clone().map(|symptom| &symptom.site.service).any(|caller| {
-                match self.traced.contains(caller) {
-                    true => self.analysis.scope.contains(*service),
-                    false => is_compatible(&caller.environment, &service.environment),
+                if self.traced.contains(caller) {
+                    self.analysis.scope.contains(*service)
+                } else {
+                    is_compatible(&caller.environment, &service.environment)
                 }
             })
         };

@@ -110,9 +110,10 @@ impl BlameContext<'_> {
             None => symptom.groups.len() == 1 || !operation.role.is_inbound(),
         };
         let is_same_role = |group: &&usize| self.graph.operation(**group).role == operation.role;
-        let groups: Vec<usize> = match is_one_operation {
-            true => vec![symptom.groups[0]],
-            false => self.sites[&symptom.site].iter().filter(is_same_role).copied().collect(),
+        let groups: Vec<usize> = if is_one_operation {
+            vec![symptom.groups[0]]
+        } else {
+            self.sites[&symptom.site].iter().filter(is_same_role).copied().collect()
         };
         let share = format_percent(symptom.share_among(&groups, self.graph, self.periods));
         let with_failure = if failure.is_empty() { failure.clone() } else { format!(" with {failure}") };

@@ -73,9 +73,10 @@ impl SpanSource {
         };
         let filters = self.scope.iter().chain(selection).map(|filter| format_operand(filter, Op::And));
         let conditions: Vec<String> = filters.chain(values.iter().copied().map(format_condition)).collect();
-        match conditions.is_empty() {
-            true => format!("{pipeline}{{}}"),
-            false => format!("{pipeline}{{ {} }}", conditions.join(" && ")),
+        if conditions.is_empty() {
+            format!("{pipeline}{{}}")
+        } else {
+            format!("{pipeline}{{ {} }}", conditions.join(" && "))
         }
     }
 

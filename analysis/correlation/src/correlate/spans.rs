@@ -55,9 +55,10 @@ async fn count_batch(
 ) -> Result<Vec<Neighbor>, Error> {
     let first = &selections[0].alternatives;
     let is_shared = selections.iter().any(|selection| selection.alternatives != *first);
-    let union: Vec<_> = match is_shared {
-        true => selections.iter().flat_map(|selection| selection.alternatives.clone()).collect(),
-        false => first.clone(),
+    let union: Vec<_> = if is_shared {
+        selections.iter().flat_map(|selection| selection.alternatives.clone()).collect()
+    } else {
+        first.clone()
     };
     let rows = count_spans(search.session, &format_span_condition(&union), is_shared, period).await?;
 

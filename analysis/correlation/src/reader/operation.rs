@@ -235,12 +235,11 @@ impl Operation {
             .into_iter()
             .find_map(|field| key.field(field));
         if let Some(peer) = peer {
-            conditions.push(match peer.attribute.contains("url") {
-                true => {
-                    let pattern = format!("[a-z+]+://([^/]*@)?{}([/?#].*)?", escape_regexp(&peer.text));
-                    format!("span.{} =~ {}", quote_attribute(&peer.attribute), quote(&pattern))
-                }
-                false => format!("span.{} = {}", quote_attribute(&peer.attribute), quote(&peer.text)),
+            conditions.push(if peer.attribute.contains("url") {
+                let pattern = format!("[a-z+]+://([^/]*@)?{}([/?#].*)?", escape_regexp(&peer.text));
+                format!("span.{} =~ {}", quote_attribute(&peer.attribute), quote(&pattern))
+            } else {
+                format!("span.{} = {}", quote_attribute(&peer.attribute), quote(&peer.text))
             });
         }
 
@@ -273,9 +272,10 @@ impl Operation {
 
     /// Returns the TraceQL condition for the failed spans that have this operation's status code.
     pub(crate) fn failure_condition(&self) -> Option<String> {
-        let error = match self.has_unmarked_failure() {
-            true => self.field_condition(OperationField::ErrorType),
-            false => " && status = error".to_owned(),
+        let error = if self.has_unmarked_failure() {
+            self.field_condition(OperationField::ErrorType)
+        } else {
+            " && status = error".to_owned()
         };
         Some(format!("{}{error}{}", self.span_condition()?, self.field_condition(OperationField::StatusCode)))
     }

@@ -144,9 +144,10 @@ fn is_header_cell(cell: &str) -> bool {
 
 /// Returns whether a row's key is a totals label, or whether it has such a label and no key.
 fn is_totals_row(row: &SheetRow, keys: &[usize]) -> bool {
-    match keys.iter().all(|index| row.cell(*index).is_empty()) {
-        true => row.cells.iter().any(|cell| is_totals_label(cell)),
-        false => keys.iter().any(|index| is_totals_label(row.cell(*index))),
+    if keys.iter().all(|index| row.cell(*index).is_empty()) {
+        row.cells.iter().any(|cell| is_totals_label(cell))
+    } else {
+        keys.iter().any(|index| is_totals_label(row.cell(*index)))
     }
 }
 

@@ -199,9 +199,10 @@ impl Cohort {
 
     /// Returns a PromQL query for the mean usage per process.
     pub(super) fn usage_query(&self, name: &str) -> String {
-        let series = match name.ends_with("_total") {
-            true => self.metric_union(name, |selector| format!("rate({selector}[2m])")),
-            false => self.metric_union(name, |selector| selector),
+        let series = if name.ends_with("_total") {
+            self.metric_union(name, |selector| format!("rate({selector}[2m])"))
+        } else {
+            self.metric_union(name, |selector| selector)
         };
         format!("avg(sum by (instance, pod, k8s_pod_name) ({series}))")
     }

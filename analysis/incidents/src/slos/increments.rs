@@ -210,9 +210,10 @@ impl CounterQuery {
             }
 
             // A series that resumes after a longer gap looks like a new one, so the older samples are rarely needed.
-            let lookback_ms = match first_values.iter().any(Option::is_some) {
-                true => max_gap_ms,
-                false => max_gap_ms.min(period.duration_ms() + HOUR_MS),
+            let lookback_ms = if first_values.iter().any(Option::is_some) {
+                max_gap_ms
+            } else {
+                max_gap_ms.min(period.duration_ms() + HOUR_MS)
             };
             session
                 .evaluate_promql_with_lookback(&self.rewrite(step_ms, &first_values), grid, lookback_ms)

@@ -46,10 +46,13 @@ pub(super) fn correct_skew(spans: &mut [AnalyzedSpan], tree: &SpanTree, offsets:
             None if span.is_lost => known_offset(span).unwrap_or(0),
             None => 0,
             Some(parent) if span.is_on_same_host(&parent) => parent.shifted_ns,
-            Some(parent) if !parent.is_lost && !span.is_lost => match span.is_called_by(&parent) {
-                true => skew_correction_ns(&parent, span),
-                false => parent.shifted_ns,
-            },
+            Some(parent) if !parent.is_lost && !span.is_lost => {
+                if span.is_called_by(&parent) {
+                    skew_correction_ns(&parent, span)
+                } else {
+                    parent.shifted_ns
+                }
+            }
             Some(parent) if span.clock_service == parent.clock_service => parent.shifted_ns,
             Some(parent) if span.is_lost => {
                 let shift_ns = known_offset(span).unwrap_or(0);

@@ -50,9 +50,10 @@ fn find_origins(analyzer: &TraceAnalyzer<'_>) -> (Vec<Option<NearestFailure>>, V
         if span.is_failed() && below.is_none() {
             origins.push(index);
         }
-        nearest[index as usize] = match span.is_failed() {
-            true => Some(NearestFailure { levels: 0, failed_at_ns: span.end_ns }),
-            false => below.map(|below| NearestFailure { levels: below.levels + 1, ..below }),
+        nearest[index as usize] = if span.is_failed() {
+            Some(NearestFailure { levels: 0, failed_at_ns: span.end_ns })
+        } else {
+            below.map(|below| NearestFailure { levels: below.levels + 1, ..below })
         };
     }
     (nearest, origins)

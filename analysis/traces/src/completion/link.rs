@@ -49,9 +49,10 @@ impl CapturedCall<'_> {
         }
         // Concurrent calls of one client have the same request ID too. A gateway without an agent has no
         // captures on either side.
-        let is_adjacent = match has_both_sides {
-            true => server.has_same_owner(client),
-            false => !server.is_server_side() && !client.is_client_side(),
+        let is_adjacent = if has_both_sides {
+            server.has_same_owner(client)
+        } else {
+            !server.is_server_side() && !client.is_client_side()
         };
         if is_adjacent && server.has_same_request_id(client) {
             return Some(EdgeReason::RequestId);

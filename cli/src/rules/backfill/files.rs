@@ -22,9 +22,10 @@ pub(super) struct SelectedGroup {
 
 /// Returns a predicate that matches names against any of `patterns`. Without patterns, it matches every name.
 pub(super) fn name_filter(flag: &str, patterns: &[String]) -> Result<impl Fn(&str) -> bool + use<>> {
-    let pattern = match patterns.is_empty() {
-        true => None,
-        false => Some(tricord_model::compile_search(&patterns.join("|")).with_context(|| flag.to_owned())?),
+    let pattern = if patterns.is_empty() {
+        None
+    } else {
+        Some(tricord_model::compile_search(&patterns.join("|")).with_context(|| flag.to_owned())?)
     };
     Ok(move |name: &str| pattern.as_ref().is_none_or(|pattern| pattern.is_match(name)))
 }

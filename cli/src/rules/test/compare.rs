@@ -73,12 +73,11 @@ impl ResultComparator<'_> {
             return None;
         }
         let (expected, actual) = (alert_lines(&expected), alert_lines(&actual));
-        let lines = match self.show_diff {
-            true => diff_lines(&expected, &actual),
-            false => {
-                let parts = [("expected:", expected), ("found:", actual)];
-                parts.into_iter().flat_map(|(title, lines)| indent_under_title(title, lines)).collect()
-            }
+        let lines = if self.show_diff {
+            diff_lines(&expected, &actual)
+        } else {
+            let parts = [("expected:", expected), ("found:", actual)];
+            parts.into_iter().flat_map(|(title, lines)| indent_under_title(title, lines)).collect()
         };
         Some(self.format_mismatch(context, lines))
     }
@@ -144,9 +143,10 @@ fn diff_lines(expected: &[String], actual: &[String]) -> Vec<String> {
     let mut common = vec![vec![0_usize; actual.len() + 1]; expected.len() + 1];
     for i in (0..expected.len()).rev() {
         for j in (0..actual.len()).rev() {
-            common[i][j] = match expected[i] == actual[j] {
-                true => common[i + 1][j + 1] + 1,
-                false => common[i + 1][j].max(common[i][j + 1]),
+            common[i][j] = if expected[i] == actual[j] {
+                common[i + 1][j + 1] + 1
+            } else {
+                common[i + 1][j].max(common[i][j + 1])
             };
         }
     }

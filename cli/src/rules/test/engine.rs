@@ -31,13 +31,13 @@ impl TestEngine {
             && last.t_ms >= sample.t_ms
         {
             let is_stale_marker = matches!(sample.value, SampleValue::Float(value) if is_stale(value));
-            return match is_stale_marker || last == sample {
-                true => Ok(()),
-                false if last.t_ms == sample.t_ms => {
-                    Err(format!("{labels} already has a different value at this timestamp"))
-                }
-                false => Err(format!("out-of-order sample: {labels} already has a newer sample")),
-            };
+            if is_stale_marker || last == sample {
+                return Ok(());
+            }
+            if last.t_ms == sample.t_ms {
+                return Err(format!("{labels} already has a different value at this timestamp"));
+            }
+            return Err(format!("out-of-order sample: {labels} already has a newer sample"));
         }
         let is_histogram = matches!(sample.value, SampleValue::Histogram(_));
         points.push(sample);

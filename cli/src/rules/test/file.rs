@@ -96,9 +96,10 @@ impl TestFile {
                 file.tests.push(parse_test(&mut reader, node, file.interval_ms));
             }
         }
-        match reader.errors.is_empty() {
-            true => Ok(file),
-            false => Err(reader.errors.iter().map(ToString::to_string).collect()),
+        if reader.errors.is_empty() {
+            Ok(file)
+        } else {
+            Err(reader.errors.iter().map(ToString::to_string).collect())
         }
     }
 }

@@ -126,9 +126,10 @@ impl MetricTranslator<'_> {
         target: &ResourceTarget<'_>,
     ) -> LabelPairs<'s> {
         self.scope_origin = scope_origin(target.origin, scope);
-        match self.translation.promote_scope_metadata {
-            true => scope_labels(scope, schema_url, self.translation.strategy),
-            false => LabelPairs::default(),
+        if self.translation.promote_scope_metadata {
+            scope_labels(scope, schema_url, self.translation.strategy)
+        } else {
+            LabelPairs::default()
         }
     }
 

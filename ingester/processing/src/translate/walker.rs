@@ -293,9 +293,10 @@ impl MetricsWalker<'_> {
         target: &mut ResourceTarget<'_>,
         has_cache_key: bool,
     ) -> Result<(), Error> {
-        let message = match bytes.len() < LARGE_POINT_BYTES {
-            true => build::number_point(bytes, self.translator.budget)?,
-            false => self.decode_with_prost(build::number_point, bytes)?,
+        let message = if bytes.len() < LARGE_POINT_BYTES {
+            build::number_point(bytes, self.translator.budget)?
+        } else {
+            self.decode_with_prost(build::number_point, bytes)?
         };
         self.translator.write_number_point(
             &message,

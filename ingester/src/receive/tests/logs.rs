@@ -302,9 +302,10 @@ async fn accepts_journal_with_multiple_zstd_frames() {
 fn load_fixture(name: &str) -> Vec<serde_json::Value> {
     let directory = std::env::var("CARGO_MANIFEST_DIR").unwrap() + "/../../shared/logql";
     let text = std::fs::read_to_string(format!("{directory}/{name}")).unwrap();
-    match name.ends_with(".jsonl") {
-        true => text.lines().map(|line| serde_json::from_str(line).unwrap()).collect(),
-        false => vec![serde_json::from_str(&text).unwrap()],
+    if name.ends_with(".jsonl") {
+        text.lines().map(|line| serde_json::from_str(line).unwrap()).collect()
+    } else {
+        vec![serde_json::from_str(&text).unwrap()]
     }
 }
 

@@ -229,13 +229,11 @@ pub(super) const VALUE_DIFFERENCES: &[KnownDifference] = &[
             let is_smaller_in_tricord =
                 |m: &PointMismatch<'_>| m.floats().is_some_and(|(ours, theirs)| ours.abs() <= theirs.abs());
             let are_both_floats = |m: &PointMismatch<'_>| m.floats().is_some();
-            match case.has_root(is_rate) {
-                true if case.count_nodes(is_rate) == 1 => case.all_mismatches_satisfy(is_smaller_in_tricord),
-                _ => {
-                    case.has_node(is_rate)
-                        && (case.has_node(is_count_values) || case.all_mismatches_satisfy(are_both_floats))
-                }
+            if case.has_root(is_rate) && case.count_nodes(is_rate) == 1 {
+                return case.all_mismatches_satisfy(is_smaller_in_tricord);
             }
+            case.has_node(is_rate)
+                && (case.has_node(is_count_values) || case.all_mismatches_satisfy(are_both_floats))
         },
     },
     KnownDifference {

@@ -72,9 +72,10 @@ pub(super) async fn execute(
             } else {
                 page.lines.retain(|line| line.time_ns != last_ns);
             }
-            match forward {
-                true => splitter.remaining.start = last_ns + i64::from(is_stuck),
-                false => splitter.remaining.end = last_ns + i64::from(!is_stuck),
+            if forward {
+                splitter.remaining.start = last_ns + i64::from(is_stuck)
+            } else {
+                splitter.remaining.end = last_ns + i64::from(!is_stuck)
             }
         }
         apply_cursor(&mut page.lines, cursor, forward);

@@ -65,9 +65,10 @@ fn format_selectors(selectors: &[Vec<Matcher>]) -> Result<Vec<String>, Error> {
 
 /// LogQL has no quoting for label names.
 fn check_label_name(name: &str) -> Result<(), Error> {
-    match is_legacy_label_name(name) {
-        true => Ok(()),
-        false => Err(Error::Unsupported(format!("{name:?} is not a valid label name for Loki members"))),
+    if is_legacy_label_name(name) {
+        Ok(())
+    } else {
+        Err(Error::Unsupported(format!("{name:?} is not a valid label name for Loki members")))
     }
 }
 

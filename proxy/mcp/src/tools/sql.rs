@@ -83,8 +83,9 @@ pub(super) async fn list_tables(
 
 /// Shortens the name of an Arrow type, such as `Utf8View` or `Timestamp(ns, "+00:00")`.
 fn type_name(arrow_type: &str) -> String {
-    match arrow_type.contains("Utf8") && !arrow_type.contains('(') {
-        true => "text".to_owned(),
-        false => arrow_type.split('(').next().unwrap_or_default().to_lowercase(),
+    if arrow_type.contains("Utf8") && !arrow_type.contains('(') {
+        "text".to_owned()
+    } else {
+        arrow_type.split('(').next().unwrap_or_default().to_lowercase()
     }
 }

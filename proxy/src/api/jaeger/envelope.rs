@@ -52,9 +52,10 @@ pub(super) fn traces_response(
 }
 
 fn wrap_in_envelope(data: BodyWriter, total: usize, limit: u64, missing: Vec<MissingShard>) -> ApiResponse {
-    let errors = match missing.is_empty() {
-        true => Value::Null,
-        false => json!([{ "code": 503, "msg": describe_missing(&missing) }]),
+    let errors = if missing.is_empty() {
+        Value::Null
+    } else {
+        json!([{ "code": 503, "msg": describe_missing(&missing) }])
     };
     let suffix = format!(",\"total\":{total},\"limit\":{limit},\"offset\":0,\"errors\":{errors}}}");
     let body = chain(bytes_writer(b"{\"data\":".to_vec()), chain(data, bytes_writer(suffix.into_bytes())));

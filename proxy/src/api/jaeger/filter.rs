@@ -373,11 +373,10 @@ impl FilterTranslator {
             return Err(invalid_filter("the words of phrase and fulltext must be of type string"));
         }
         let words = || words.values.iter().map(String::as_str);
-        let patterns = match in_order {
-            true => vec![text_search::phrase_regex(words())?],
-            false => {
-                words().map(|word| text_search::phrase_regex([word].into_iter())).collect::<Result<_, _>>()?
-            }
+        let patterns = if in_order {
+            vec![text_search::phrase_regex(words())?]
+        } else {
+            words().map(|word| text_search::phrase_regex([word].into_iter())).collect::<Result<_, _>>()?
         };
         Ok(self.any_attribute(&reference, |attr| {
             let matches_pattern = |pattern: &String| {

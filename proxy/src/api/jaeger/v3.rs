@@ -212,12 +212,13 @@ fn no_traces_found() -> Error {
 }
 
 fn traces_response(groups: Vec<ResourceGroup>) -> Result<ApiResponse, Error> {
-    match groups.is_empty() {
-        true => Err(no_traces_found()),
-        false => Ok(ApiResponse::streamed(
+    if groups.is_empty() {
+        Err(no_traces_found())
+    } else {
+        Ok(ApiResponse::streamed(
             "application/json",
             otlp::render_json(groups, otlp::TraceEnvelope::Jaeger, None),
-        )),
+        ))
     }
 }
 

@@ -201,9 +201,10 @@ impl LogExport {
                 (time_ns, time_position(time_ns))
             }
         };
-        let covered_ns = match forward {
-            true => reached_ns.saturating_sub(std::mem::replace(&mut self.range.start_ns, reached_ns)),
-            false => std::mem::replace(&mut self.range.end_ns, reached_ns).saturating_sub(reached_ns),
+        let covered_ns = if forward {
+            reached_ns.saturating_sub(std::mem::replace(&mut self.range.start_ns, reached_ns))
+        } else {
+            std::mem::replace(&mut self.range.end_ns, reached_ns).saturating_sub(reached_ns)
         };
         self.query.cursor = Some(position);
         let growth = (TARGET_PAGE_BYTES as f64 / bytes.max(1) as f64).min(MAX_PAGE_GROWTH_FACTOR as f64);
@@ -213,9 +214,10 @@ impl LogExport {
     /// Fetches the next page. If it exceeds a query limit, retries with fewer lines.
     async fn fetch_page(&mut self) -> Result<(LogLines, Vec<MissingShard>, QueryResources), Error> {
         let LogRange { start_ns, end_ns } = self.range;
-        (self.query.start_ns, self.query.end_ns) = match self.query.forward {
-            true => (start_ns, end_ns.min(start_ns.saturating_add(self.page_duration_ns))),
-            false => (start_ns.max(end_ns.saturating_sub(self.page_duration_ns)), end_ns),
+        (self.query.start_ns, self.query.end_ns) = if self.query.forward {
+            (start_ns, end_ns.min(start_ns.saturating_add(self.page_duration_ns)))
+        } else {
+            (start_ns.max(end_ns.saturating_sub(self.page_duration_ns)), end_ns)
         };
         loop {
             self.query.limit = u64::from(self.page_line_limit).min(self.remaining_lines) as u32;

@@ -71,9 +71,10 @@ pub(super) fn parse_range_ending_at(context: &RequestContext, end_ns: i64) -> Re
     // If the range ends in the future, count `since` back from now, because the future has no data.
     let start_ns = parse_time_param(&context.params, "start")?
         .unwrap_or_else(|| end_ns.min(now_ns).saturating_sub(since_ms.saturating_mul(NANOS_PER_MS)));
-    match end_ns < start_ns {
-        true => Err(Error::invalid_parameter("end", "end must not be before start")),
-        false => Ok(LogRange { start_ns, end_ns }),
+    if end_ns < start_ns {
+        Err(Error::invalid_parameter("end", "end must not be before start"))
+    } else {
+        Ok(LogRange { start_ns, end_ns })
     }
 }
 

@@ -42,9 +42,10 @@ pub(super) fn group_by_stream(lines: LogLines, categorize: bool) -> Vec<Response
         let Some(set) = resolved_label_sets.get_mut(labels_index) else { continue };
         let (stream, line_labels) = set.get_or_insert_with(|| {
             let mut set = std::mem::take(&mut labels[labels_index]);
-            let (key, line_labels) = match categorize {
-                true => (std::mem::take(&mut set.stream), Some(Arc::new(set))),
-                false => (merged_labels(set), None),
+            let (key, line_labels) = if categorize {
+                (std::mem::take(&mut set.stream), Some(Arc::new(set)))
+            } else {
+                (merged_labels(set), None)
             };
             let stream_index = *stream_indexes.entry(key).or_insert_with_key(|key| {
                 streams.push(ResponseStream { labels: key.clone(), lines: vec![] });

@@ -55,9 +55,10 @@ fn parse_request(context: &RequestContext) -> Result<VolumeRequest, Error> {
     let target_labels: BTreeSet<String> =
         target_labels.filter(|name| !name.is_empty()).map(str::to_owned).collect();
     let has_explicit_labels = !target_labels.is_empty();
-    let labels: BTreeSet<String> = match has_explicit_labels {
-        true => target_labels,
-        false => matchers.iter().map(|matcher| matcher.name.clone()).collect(),
+    let labels: BTreeSet<String> = if has_explicit_labels {
+        target_labels
+    } else {
+        matchers.iter().map(|matcher| matcher.name.clone()).collect()
     };
     if has_explicit_labels && !by_name {
         for name in &labels {

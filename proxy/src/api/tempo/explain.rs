@@ -80,10 +80,7 @@ pub(super) async fn explain(
     let as_text = is_text_format(&context)?;
     let mut text = String::new();
     let reply = proxy.observe("explain", explain_query(&proxy, &context, &mut text)).await?;
-    Ok(match as_text {
-        true => text_response(text, &reply.missing),
-        false => reply.into_response(),
-    })
+    Ok(if as_text { text_response(text, &reply.missing) } else { reply.into_response() })
 }
 
 /// Returns the JSON reply, and stores the text form of the plan in `text`.

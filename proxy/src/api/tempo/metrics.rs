@@ -238,15 +238,14 @@ fn parse_step_ns(context: &RequestContext, range_ns: i64) -> Result<i64, Error> 
     }
     // Timestamps in responses have millisecond resolution.
     let (step_ns, min_step_ns) = (parse_duration_ns("step", text)?, (range_ns / MAX_POINTS).max(1_000_000));
-    match step_ns >= min_step_ns {
-        true => Ok(step_ns),
-        false => {
-            let min_step = format_duration(min_step_ns);
-            Err(Error::invalid_parameter(
-                "step",
-                format!("must be at least {min_step}, because a series is limited to {MAX_POINTS} points"),
-            ))
-        }
+    if step_ns >= min_step_ns {
+        Ok(step_ns)
+    } else {
+        let min_step = format_duration(min_step_ns);
+        Err(Error::invalid_parameter(
+            "step",
+            format!("must be at least {min_step}, because a series is limited to {MAX_POINTS} points"),
+        ))
     }
 }
 

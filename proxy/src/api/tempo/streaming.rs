@@ -76,9 +76,10 @@ fn values_context(request: &Request<pb::ValuesRequest>) -> Result<RequestContext
 /// Returns the status and message of a metrics response. The message about missing shards takes precedence
 /// over `extrapolation_notice`.
 fn status_and_message(missing: &[MissingShard], extrapolation_notice: Option<&str>) -> (i32, String) {
-    match missing.is_empty() {
-        true => (pb::Status::Complete.into(), extrapolation_notice.unwrap_or_default().to_owned()),
-        false => (pb::Status::Partial.into(), describe_missing(missing)),
+    if missing.is_empty() {
+        (pb::Status::Complete.into(), extrapolation_notice.unwrap_or_default().to_owned())
+    } else {
+        (pb::Status::Partial.into(), describe_missing(missing))
     }
 }
 

@@ -48,12 +48,10 @@ async fn lookup_trace(
         let warning = trace.partial_message();
         let mut groups = group_spans(&trace.spans);
         groups.iter_mut().for_each(otlp::fill_empty_resource);
-        let response = match wants_protobuf(headers) {
-            true => ApiResponse::streamed(
-                "application/protobuf",
-                otlp::render_protobuf(groups, envelope, warning),
-            ),
-            false => ApiResponse::streamed("application/json", otlp::render_json(groups, envelope, warning)),
+        let response = if wants_protobuf(headers) {
+            ApiResponse::streamed("application/protobuf", otlp::render_protobuf(groups, envelope, warning))
+        } else {
+            ApiResponse::streamed("application/json", otlp::render_json(groups, envelope, warning))
         };
         Ok(trace.finish(response))
     };

@@ -34,9 +34,10 @@ impl HistogramChunk {
             CounterResetHint::Unknown => 0,
         };
         // A stale marker is identified by its sum; the other fields are dropped.
-        let first = match is_stale(histogram.sum) {
-            true => FloatHistogram { sum: histogram.sum, ..FloatHistogram::default() },
-            false => histogram.clone(),
+        let first = if is_stale(histogram.sum) {
+            FloatHistogram { sum: histogram.sum, ..FloatHistogram::default() }
+        } else {
+            histogram.clone()
         };
         let mut out = BitWriter::with_header(&[0, 0, flags]);
         write_layout(&first, &mut out);

@@ -50,9 +50,10 @@ pub(super) fn scan(
     let mut slice_ms = FIRST_SLICE_MS;
     let mut fingerprints: HashSet<u128> = HashSet::default();
     while first_ms <= last_ms {
-        let (from_ms, until_ms) = match sink.prefers_oldest() {
-            true => (first_ms, last_ms.min(first_ms.saturating_add(slice_ms - 1))),
-            false => (first_ms.max(last_ms.saturating_sub(slice_ms - 1)), last_ms),
+        let (from_ms, until_ms) = if sink.prefers_oldest() {
+            (first_ms, last_ms.min(first_ms.saturating_add(slice_ms - 1)))
+        } else {
+            (first_ms.max(last_ms.saturating_sub(slice_ms - 1)), last_ms)
         };
 
         // A series has at most one sample per millisecond, so the shortest slice needs no limit of its own.

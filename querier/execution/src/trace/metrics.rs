@@ -243,9 +243,10 @@ impl MetricScan<'_> {
             if extent.is_some() || !is_complete(&id, lookup)? {
                 // Assemble the trace, so that no span is counted twice. If spans match independently, each span
                 // is counted in its own window.
-                let span_range = match is_local && extent.is_none() {
-                    true => (self.range.0.max(window.start), self.range.1.min(window.end - 1)),
-                    false => assembly_range(self.range, extent),
+                let span_range = if is_local && extent.is_none() {
+                    (self.range.0.max(window.start), self.range.1.min(window.end - 1))
+                } else {
+                    assembly_range(self.range, extent)
                 };
                 self.add_assembled(id, span_range, weight)?;
             } else {
@@ -273,9 +274,10 @@ impl MetricScan<'_> {
     /// Adds the traces that have any of `rows`. They must be complete in the batch.
     fn add_traces(&mut self, batch: &mut ScanBatch<'_>, rows: &[u32]) -> Result<(), storage::Error> {
         let mut rows = self.aggregator.narrow_rows(batch, batch.trace_rows(&batch.trace_runs(rows)))?;
-        match self.aggregator.is_by_end() {
-            true => batch.retain_ending_in(&mut rows, self.query.range())?,
-            false => batch.retain_in_range(&mut rows, self.query.range())?,
+        if self.aggregator.is_by_end() {
+            batch.retain_ending_in(&mut rows, self.query.range())?
+        } else {
+            batch.retain_in_range(&mut rows, self.query.range())?
         }
 
         let rows = batch.trace_rows(&batch.trace_runs(&rows));
@@ -298,9 +300,12 @@ impl MetricScan<'_> {
 
         let aggregator = &mut self.aggregator;
         aggregator.set_multiplier(weight);
-        trace.with_spans(|spans| match aggregator.is_span_local() {
-            true => (0..spans.span_count()).for_each(|span| aggregator.add_span(spans, span)),
-            false => aggregator.add_trace(spans),
+        trace.with_spans(|spans| {
+            if aggregator.is_span_local() {
+                (0..spans.span_count()).for_each(|span| aggregator.add_span(spans, span))
+            } else {
+                aggregator.add_trace(spans)
+            }
         });
         Ok(())
     }

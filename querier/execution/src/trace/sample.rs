@@ -192,7 +192,9 @@ pub fn evaluate_rules(
         rules,
         default_threshold,
         start_ns: range.0,
-        explicit_weights: [RandomnessSource::IdSuffix, RandomnessSource::IdHash].map(|source| (source, Vec::new())).into(),
+        explicit_weights: [RandomnessSource::IdSuffix, RandomnessSource::IdHash]
+            .map(|source| (source, Vec::new()))
+            .into(),
         has_dropped_traces: false,
         rule_stats: BTreeMap::new(),
     };
@@ -237,11 +239,12 @@ pub fn evaluate_rules(
 
     let TraceSampler { explicit_weights, rule_stats, has_dropped_traces, .. } = sampler;
     let shortest = explicit_weights.into_iter().min_by_key(|(_, weights)| weights.len());
-    let decision = match has_dropped_traces {
-        true => shortest
+    let decision = if has_dropped_traces {
+        shortest
             .filter(|(_, weights)| weights.len() <= MAX_EXPLICIT_TRACES)
-            .map(|(source, weights)| SamplingDecision::new(default_threshold, weights).with_source(source)),
-        false => Some(SamplingDecision::default()),
+            .map(|(source, weights)| SamplingDecision::new(default_threshold, weights).with_source(source))
+    } else {
+        Some(SamplingDecision::default())
     };
     Ok(SamplingResult { decision, rule_stats })
 }

@@ -332,8 +332,9 @@ fn plan_passes((start_ns, end_ns): (u64, u64), now_ms: i64) -> Vec<Range<u64>> {
 
 /// Returns an error if the query was canceled.
 pub(super) fn check_cancelled(cancelled: &AtomicBool) -> Result<(), Error> {
-    match cancelled.load(Ordering::Relaxed) {
-        true => Err(Error::new(ErrorKind::Cancelled, "the query was cancelled")),
-        false => Ok(()),
+    if cancelled.load(Ordering::Relaxed) {
+        Err(Error::new(ErrorKind::Cancelled, "the query was cancelled"))
+    } else {
+        Ok(())
     }
 }

@@ -95,9 +95,12 @@ pub(super) fn read_range(
     let mut response = Err(BucketError::Unavailable("the request returned no result".to_owned()));
     bucket.read_ranges(std::slice::from_ref(&request), &mut |_, result| response = result);
     let (name, range) = request;
-    response.and_then(|bytes| match bytes.len() as u64 == range.end - range.start {
-        true => Ok(bytes),
-        false => Err(BucketError::Corrupt(name)),
+    response.and_then(|bytes| {
+        if bytes.len() as u64 == range.end - range.start {
+            Ok(bytes)
+        } else {
+            Err(BucketError::Corrupt(name))
+        }
     })
 }
 

@@ -52,11 +52,10 @@ impl ReadPredictor {
         self.rounds.insert((section, object_id), round + 1);
         let missed_objects = self.missed_objects.entry(section).or_default();
         *missed_objects += u32::from(round == 0);
-        let count = match EXHAUSTIVE_SECTIONS.iter().any(|exhaustive| *exhaustive as u8 == section) {
-            true => MAX_PREFETCHED_GENERATIONS,
-            false => {
-                2_usize.saturating_pow(*missed_objects - 1).saturating_sub(1).min(MAX_PREFETCHED_GENERATIONS)
-            }
+        let count = if EXHAUSTIVE_SECTIONS.iter().any(|exhaustive| *exhaustive as u8 == section) {
+            MAX_PREFETCHED_GENERATIONS
+        } else {
+            2_usize.saturating_pow(*missed_objects - 1).saturating_sub(1).min(MAX_PREFETCHED_GENERATIONS)
         };
 
         let is_behind = |id: &u64| self.rounds.get(&(section, *id)).is_none_or(|rounds| *rounds <= round);

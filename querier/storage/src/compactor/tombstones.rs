@@ -90,10 +90,10 @@ pub(crate) fn retire_tombstones(core: &StoreCore, now_ms: i64) -> Result<(), Err
                 // Keep the last sampling tombstone while older traces may exist: it records where sampling
                 // resumes.
                 let has_older = first_ms.is_some_and(|first_ms| first_ms <= tombstone.deletion.end_ms);
-                match has_older && shard.tombstones.is_last_sampling(tombstone) {
-                    false => retired.push(tombstone.seq),
-                    true if tombstone.hides_traces() => sampling_markers.push(tombstone.to_sampling_marker()),
-                    true => {}
+                if !has_older || !shard.tombstones.is_last_sampling(tombstone) {
+                    retired.push(tombstone.seq);
+                } else if tombstone.hides_traces() {
+                    sampling_markers.push(tombstone.to_sampling_marker());
                 }
             }
         }

@@ -32,9 +32,8 @@ pub(crate) const UUID_DASHES: [usize; 4] = [8, 13, 18, 23];
 /// Returns whether `bytes` starts with a lowercase UUID that ends at a word boundary.
 pub(crate) fn is_uuid(bytes: &[u8]) -> bool {
     let Some(uuid) = bytes.first_chunk::<UUID_LEN>() else { return false };
-    let is_valid = |(index, byte): (usize, &u8)| match UUID_DASHES.contains(&index) {
-        true => *byte == b'-',
-        false => matches!(byte, b'0'..=b'9' | b'a'..=b'f'),
+    let is_valid = |(index, byte): (usize, &u8)| {
+        if UUID_DASHES.contains(&index) { *byte == b'-' } else { matches!(byte, b'0'..=b'9' | b'a'..=b'f') }
     };
     uuid.iter().enumerate().all(is_valid) && !bytes.get(UUID_LEN).is_some_and(|byte| is_word_byte(*byte))
 }

@@ -40,9 +40,10 @@ impl LogDeleteFilter {
             let corrupt =
                 |reason: &dyn std::fmt::Display| Error::corrupt(format!("invalid log delete: {reason}"));
             // A delete has the meaning with which it was stored. The proxy has restricted a new one to certain matches.
-            let log = match tombstone.is_retention_rule() {
-                true => certain::parse_rule(query),
-                false => parse_log_query(query),
+            let log = if tombstone.is_retention_rule() {
+                certain::parse_rule(query)
+            } else {
+                parse_log_query(query)
             };
             let log = log.map_err(|error| corrupt(&error))?;
             let pipeline =

@@ -65,11 +65,12 @@ impl StoreReader {
                     self.visit_minute_counts(query, period, &mut blocks, visitor)?;
                 }
 
-                match query.forward {
+                if query.forward {
                     // The sort is stable, so a stream's records at the start of the range stay in arrival
                     // order.
-                    true => blocks.sort_by_key(|block| block.min_ns.max(query.start_ns)),
-                    false => blocks.sort_by_key(|block| std::cmp::Reverse(block.max_ns)),
+                    blocks.sort_by_key(|block| block.min_ns.max(query.start_ns))
+                } else {
+                    blocks.sort_by_key(|block| std::cmp::Reverse(block.max_ns))
                 }
 
                 for block in &blocks {

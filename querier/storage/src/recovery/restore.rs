@@ -147,9 +147,10 @@ fn load_shard(
             return Err(Error::corrupt(reason));
         }
 
-        match shard_ledger.is_some() && meta.base == base {
-            true => Ok((core.state_rows.shard_from_meta(id, meta), true)),
-            false => Ok((core.state_rows.load(id, meta)?, false)),
+        if shard_ledger.is_some() && meta.base == base {
+            Ok((core.state_rows.shard_from_meta(id, meta), true))
+        } else {
+            Ok((core.state_rows.load(id, meta)?, false))
         }
     });
 

@@ -66,9 +66,10 @@ impl ShardRegistry {
     /// Returns the requested shards that this node has.
     pub(crate) fn find_all(&self, shards: &[ShardId]) -> Arc<[Arc<ShardHandle>]> {
         let list = self.list.read();
-        match list.ids == shards {
-            true => Arc::clone(&list.handles),
-            false => shards.iter().filter_map(|shard| list.get(*shard).cloned()).collect(),
+        if list.ids == shards {
+            Arc::clone(&list.handles)
+        } else {
+            shards.iter().filter_map(|shard| list.get(*shard).cloned()).collect()
         }
     }
 

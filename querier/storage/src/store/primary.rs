@@ -61,9 +61,10 @@ impl Store {
 
         let handle = self.core.handle(shard)?;
         let has_counted_spans = counts_spans && !is_internal && !batch.spans.is_empty();
-        let stored_spans = match has_counted_spans {
-            true => self.find_stored_spans(&handle, tenant, &batch),
-            false => ExistingSpans::default(),
+        let stored_spans = if has_counted_spans {
+            self.find_stored_spans(&handle, tenant, &batch)
+        } else {
+            ExistingSpans::default()
         };
 
         let mut state = handle.state.write();

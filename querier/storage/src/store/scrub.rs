@@ -152,9 +152,10 @@ impl Store {
 
         // This scrub fulfills a request, unless more rewrites follow.
         let is_requested = self.scrub.is_requested.fetch_and(is_rewriting, Ordering::Relaxed);
-        let is_due = match is_rewriting {
-            true => tombstones.iter().any(|tombstone| tombstone.is_erasure()),
-            false => is_requested && removals > 0 || !tombstones.is_empty(),
+        let is_due = if is_rewriting {
+            tombstones.iter().any(|tombstone| tombstone.is_erasure())
+        } else {
+            is_requested && removals > 0 || !tombstones.is_empty()
         };
         if !is_due {
             return Ok(None);

@@ -66,9 +66,10 @@ fn restored_total_and_rollup_get_no_baseline() {
     for is_restored in [true, false] {
         let node = TestNode::new();
         let (store, batch) = (node.store(), BatchView::read(&batch).unwrap());
-        let validated = match is_restored {
-            true => store.validate_restored(shard, &tenant, batch, false, NOW_MS),
-            false => store.validate_with_limits(shard, &tenant, batch, SeriesLimits::default(), true, NOW_MS),
+        let validated = if is_restored {
+            store.validate_restored(shard, &tenant, batch, false, NOW_MS)
+        } else {
+            store.validate_with_limits(shard, &tenant, batch, SeriesLimits::default(), true, NOW_MS)
         };
 
         let entry = WalEntry { shard, seq: Seq(1), epoch: Epoch(1), payload: validated.unwrap().payload };

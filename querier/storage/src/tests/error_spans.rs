@@ -22,9 +22,12 @@ pub(super) fn write_traces_with_errors(
     one_in: u8,
     start_ms: i64,
 ) {
-    let span = |trace: u8, id: u8| match trace.is_multiple_of(one_in) && id == 2 {
-        true => error_span(trace, id, start_ms),
-        false => named_span(trace, id, start_ms),
+    let span = |trace: u8, id: u8| {
+        if trace.is_multiple_of(one_in) && id == 2 {
+            error_span(trace, id, start_ms)
+        } else {
+            named_span(trace, id, start_ms)
+        }
     };
     let spans = traces.flat_map(|trace| (1..5).map(move |id| (trace, id)));
     let spans = spans.map(|(trace, id)| span(trace, id)).collect();

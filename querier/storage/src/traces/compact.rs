@@ -185,9 +185,10 @@ impl CompactionWriter<'_, '_> {
                 let is_merged = merges
                     .get(&window)
                     .is_some_and(|merged| merged.prefixes.contains(source.reader.prefix()));
-                let remap = match is_merged {
-                    true => BlockRemap::Merged,
-                    false => self.copy_span_window(source, *source_window, output)?,
+                let remap = if is_merged {
+                    BlockRemap::Merged
+                } else {
+                    self.copy_span_window(source, *source_window, output)?
                 };
                 source.remaps.push(remap);
             }
@@ -215,9 +216,10 @@ impl CompactionWriter<'_, '_> {
 
         let mut append = |encoded: EncodedBlock| -> Result<(), Error> {
             let stored = spans::StoredBlock::from(encoded.block.as_slice());
-            output.span_count += match source.is_indexed {
-                true => block::span_count(stored.bytes)? as u64,
-                false => output.operations.add_block(stored)?,
+            output.span_count += if source.is_indexed {
+                block::span_count(stored.bytes)? as u64
+            } else {
+                output.operations.add_block(stored)?
             };
             self.append_span_block(encoded, output)
         };

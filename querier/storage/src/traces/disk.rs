@@ -41,11 +41,12 @@ impl GenerationReader<'_> {
             })?;
         }
 
-        match is_found {
-            true => Ok(()),
-            false => Err(self.report_corruption(format!(
+        if is_found {
+            Ok(())
+        } else {
+            Err(self.report_corruption(format!(
                 "trace {id} is missing from the blocks that the trace index points to"
-            ))),
+            )))
         }
     }
 

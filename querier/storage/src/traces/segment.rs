@@ -115,9 +115,10 @@ impl SpanSegment {
 
         let bounds = rows.rows().iter().map(|row| row.header.start_ns).collect();
         let uncompressed_bytes = rows.bytes();
-        let rollups = match uncompressed_bytes >= MIN_ROLLUP_BYTES {
-            true => encode_rollups(rows, &blocks, bounds),
-            false => EncodedLevels::default(),
+        let rollups = if uncompressed_bytes >= MIN_ROLLUP_BYTES {
+            encode_rollups(rows, &blocks, bounds)
+        } else {
+            EncodedLevels::default()
         };
 
         let mut operations = OnceLock::new();

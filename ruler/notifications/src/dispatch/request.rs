@@ -43,11 +43,10 @@ impl OutgoingRequest {
                 if looks_up_context && (notification.page.is_some() || integration.kind() != "webhook") {
                     notification::look_up_context(&handle, notification).await;
                 }
-                let result = match notification.page.is_some() && integration.merges_incidents() {
-                    true => {
-                        paging_service::send_page(integration, &state, &deliveries[0], notification).await
-                    }
-                    false => integration.send(notification).await,
+                let result = if notification.page.is_some() && integration.merges_incidents() {
+                    paging_service::send_page(integration, &state, &deliveries[0], notification).await
+                } else {
+                    integration.send(notification).await
                 };
                 result.map(|()| AttemptResult::Delivered(String::new()))
             }

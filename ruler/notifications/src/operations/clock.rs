@@ -109,9 +109,10 @@ fn repair_alert(alert: &Alert, now_ms: i64) -> Option<Alert> {
     }
 
     // The end may come from a correct clock, so the sender gets time to repeat a firing alert.
-    let lifetime_ms = match alert.is_firing {
-        true => alert.ends_ms.saturating_sub(alert.updated_ms).max(MAX_EXPIRY_GRACE_MS),
-        false => 0,
+    let lifetime_ms = if alert.is_firing {
+        alert.ends_ms.saturating_sub(alert.updated_ms).max(MAX_EXPIRY_GRACE_MS)
+    } else {
+        0
     };
     Some(Alert {
         starts_ms: alert.starts_ms.min(now_ms),

@@ -167,9 +167,10 @@ fn start_batch(transaction: &mut Transaction, page: &mut Page, alerts: &PageAler
         (progress.revision, now_ms, rank);
 
     if !is_restart {
-        let reason = match has_risen {
-            true => format!("the severity rose to {}", page.summary.severity),
-            false => "new alerts are firing".to_owned(),
+        let reason = if has_risen {
+            format!("the severity rose to {}", page.summary.severity)
+        } else {
+            "new alerts are firing".to_owned()
         };
         transaction.record(page.event(EventKind::PageReopened, reason));
     }

@@ -147,9 +147,10 @@ pub(super) fn flush_group(
     let previous = transaction.state.groups.get(id).cloned().unwrap_or_default();
     let mut record = GroupRecord::clone(&previous);
 
-    let missed = match destinations.is_empty() {
-        true => BTreeMap::new(),
-        false => missed_alerts(transaction, group, &previous, muting),
+    let missed = if destinations.is_empty() {
+        BTreeMap::new()
+    } else {
+        missed_alerts(transaction, group, &previous, muting)
     };
     let members = group.alerts.iter().map(|alert| missed.get(&alert.fingerprint).unwrap_or(*alert));
     let group = &AlertGroup {

@@ -110,9 +110,10 @@ impl<'a> NameIndex<'a> {
         let others = self.find_similar(current).into_iter().filter(|(_, other)| *other != current_name);
         let lookalikes: BTreeSet<String> =
             others.take(MAX_LOOKALIKES + 1).map(|(_, other)| hex_digest(&other, DIGEST_BYTES)).collect();
-        *signature = match lookalikes.len() > MAX_LOOKALIKES {
-            true => NameSignature { is_used: current.is_used, ..NameSignature::default() },
-            false => NameSignature { lookalikes, ..current.clone() },
+        *signature = if lookalikes.len() > MAX_LOOKALIKES {
+            NameSignature { is_used: current.is_used, ..NameSignature::default() }
+        } else {
+            NameSignature { lookalikes, ..current.clone() }
         };
         current_name.clone_into(name);
     }

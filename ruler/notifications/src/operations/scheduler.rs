@@ -191,9 +191,10 @@ fn flush_groups(
         if transaction.is_full() {
             break;
         }
-        next_times_ms.extend(match flush::flush_group(transaction, group, muting, outbox) {
-            true => flush::next_flush_ms(transaction, group, muting),
-            false => Some(now_ms + CONGESTION_RETRY_MS),
+        next_times_ms.extend(if flush::flush_group(transaction, group, muting, outbox) {
+            flush::next_flush_ms(transaction, group, muting)
+        } else {
+            Some(now_ms + CONGESTION_RETRY_MS)
         });
     }
     next_times_ms.into_iter().min()

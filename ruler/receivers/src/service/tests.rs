@@ -188,9 +188,12 @@ async fn alert_text_adds_no_mentions_or_links() {
 
 #[tokio::test]
 async fn telegram_gets_plain_text_if_it_rejects_the_markup() {
-    let server = MockServer::start(|request| match request.json["parse_mode"].is_null() {
-        true => (StatusCode::OK, r#"{"ok": true}"#),
-        false => (StatusCode::BAD_REQUEST, r#"{"ok": false, "description": "can't parse entities"}"#),
+    let server = MockServer::start(|request| {
+        if request.json["parse_mode"].is_null() {
+            (StatusCode::OK, r#"{"ok": true}"#)
+        } else {
+            (StatusCode::BAD_REQUEST, r#"{"ok": false, "description": "can't parse entities"}"#)
+        }
     })
     .await;
     let settings = "message: '<b>{{ .CommonAnnotations.summary }}', message_thread_id: 3";

@@ -327,9 +327,10 @@ impl RuleFileParser {
         }
         let mut labels = group.labels.clone();
         labels.extend(without_positions(&rule_labels));
-        let kind = match is_recording {
-            true => RuleKind::Recording,
-            false => RuleKind::Alerting(AlertingRule {
+        let kind = if is_recording {
+            RuleKind::Recording
+        } else {
+            RuleKind::Alerting(AlertingRule {
                 for_ms,
                 keep_firing_for_ms,
                 label_templates: self.parse_templates(&name, "label", &labels, &rule_labels, node.position),
@@ -341,7 +342,7 @@ impl RuleFileParser {
                     node.position,
                 ),
                 annotations: without_positions(&annotations),
-            }),
+            })
         };
         let rule = expression.map(|expression| Rule {
             name: name.clone(),

@@ -39,9 +39,10 @@ impl Serialize for RuleGroup {
         if let Some(language) = self.language {
             map.serialize_entry("language", language.as_str())?;
         }
-        match self.scheduled_rules.is_empty() {
-            true => map.serialize_entry("rules", &self.rules)?,
-            false => map.serialize_entry("rules", &self.scheduled_rules)?,
+        if self.scheduled_rules.is_empty() {
+            map.serialize_entry("rules", &self.rules)?
+        } else {
+            map.serialize_entry("rules", &self.scheduled_rules)?
         }
         map.end()
     }

@@ -230,9 +230,10 @@ impl Recheck {
     fn limit_input_wait(&self, inputs_ms: i64, history: &GroupHistory) -> i64 {
         // An input may be failing, or no longer exist. After an interruption, it gets time for its backlog.
         let resumed_ms = history.outages.iter().map(|outage| outage.end_ms).fold(self.first_ms, i64::max);
-        match self.time_ms() - resumed_ms < MAX_INPUT_WAIT_MS {
-            true => self.at_or_before(inputs_ms),
-            false => self.at_or_before(inputs_ms.max(self.settled_ms() - MAX_INPUT_WAIT_MS)),
+        if self.time_ms() - resumed_ms < MAX_INPUT_WAIT_MS {
+            self.at_or_before(inputs_ms)
+        } else {
+            self.at_or_before(inputs_ms.max(self.settled_ms() - MAX_INPUT_WAIT_MS))
         }
     }
 

@@ -44,9 +44,10 @@ fn render_table(group: &RouteGroup) -> String {
 
 fn render_row(entry: &RouteEntry) -> String {
     let route = entry.route;
-    let methods = match route.options.contains(&RouteOption::Grpc) {
-        true => vec!["gRPC"],
-        false => route.methods.iter().map(|method| method.as_str()).collect(),
+    let methods = if route.options.contains(&RouteOption::Grpc) {
+        vec!["gRPC"]
+    } else {
+        route.methods.iter().map(|method| method.as_str()).collect()
     };
     let paths = route.full_paths()[..route.paths.len()].join("`, `");
 

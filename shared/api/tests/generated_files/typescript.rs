@@ -72,10 +72,11 @@ fn render_object(schema: &Value) -> String {
     let fields = properties.iter().map(|(name, field)| {
         let is_required =
             schema["required"].as_array().is_some_and(|names| names.iter().any(|other| other == name));
-        match is_required {
-            true => format!("{name:?}: {}", render_type(field)),
+        if is_required {
+            format!("{name:?}: {}", render_type(field))
+        } else {
             // An optional field is omitted instead of being null.
-            false => format!("{name:?}?: {}", render_type(field).trim_end_matches(" | null")),
+            format!("{name:?}?: {}", render_type(field).trim_end_matches(" | null"))
         }
     });
     format!("{{ {} }}", fields.collect::<Vec<_>>().join("; "))

@@ -202,9 +202,10 @@ async fn handles_issuer_outage_and_key_rotation() {
     let fetch: FetchKeysFn = Arc::new(move |source: KeySource| {
         assert_eq!(source.issuer, "https://id.example");
         count.fetch_add(1, Ordering::SeqCst);
-        let response = match down.load(Ordering::SeqCst) {
-            true => Err("unreachable".to_owned()),
-            false => Ok(keys[usize::from(rotated.load(Ordering::SeqCst))].clone()),
+        let response = if down.load(Ordering::SeqCst) {
+            Err("unreachable".to_owned())
+        } else {
+            Ok(keys[usize::from(rotated.load(Ordering::SeqCst))].clone())
         };
         Box::pin(std::future::ready(response))
     });

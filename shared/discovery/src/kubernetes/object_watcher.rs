@@ -65,9 +65,10 @@ impl ObjectWatcher {
     /// Creates a watcher that connects with `kubeconfig`, or with the pod's service account if the path is empty.
     #[must_use]
     pub fn new(kubeconfig: &Path) -> Self {
-        let connection = match kubeconfig.as_os_str().is_empty() {
-            true => ConnectionConfig::InCluster,
-            false => ConnectionConfig::Kubeconfig(kubeconfig.to_owned()),
+        let connection = if kubeconfig.as_os_str().is_empty() {
+            ConnectionConfig::InCluster
+        } else {
+            ConnectionConfig::Kubeconfig(kubeconfig.to_owned())
         };
         Self { connection, watches: KubernetesWatches::default(), changed: Arc::default() }
     }

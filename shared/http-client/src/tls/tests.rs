@@ -206,9 +206,10 @@ async fn every_probe_sees_the_expiry_of_a_valid_or_invalid_certificate() {
         // A resumed session would have no certificates.
         for is_http in [true, true, false, false] {
             let trace = RequestTrace::default();
-            let result = match is_http {
-                true => prober.fetch_status(&url, &trace).await.map(drop),
-                false => prober.connect(&url, true, &trace).await,
+            let result = if is_http {
+                prober.fetch_status(&url, &trace).await.map(drop)
+            } else {
+                prober.connect(&url, true, &trace).await
             };
             let text = result.map_or_else(String::from, |()| "success".to_owned());
             assert!(text.contains(expected) && !text.contains("hidden"), "expected {expected:?}: {text}");

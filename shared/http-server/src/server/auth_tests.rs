@@ -38,9 +38,10 @@ impl TestCa {
     fn issue_certificate(&self, name: &str) -> (String, String) {
         let key = KeyPair::generate().unwrap();
         let mut params = CertificateParams::new(Vec::new()).unwrap();
-        params.subject_alt_names = vec![match name.contains(':') {
-            true => SanType::URI(name.try_into().unwrap()),
-            false => SanType::DnsName(name.try_into().unwrap()),
+        params.subject_alt_names = vec![if name.contains(':') {
+            SanType::URI(name.try_into().unwrap())
+        } else {
+            SanType::DnsName(name.try_into().unwrap())
         }];
         (params.signed_by(&key, &self.issuer).unwrap().pem(), key.serialize_pem())
     }

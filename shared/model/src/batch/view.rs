@@ -225,10 +225,7 @@ impl BatchView<'_> {
         let mut all_spans = Vec::new();
         for section in &self.spans {
             let mut spans = decode_spans_with(section, make_bytes)?;
-            match all_spans.is_empty() {
-                true => all_spans = spans,
-                false => all_spans.append(&mut spans),
-            }
+            if all_spans.is_empty() { all_spans = spans } else { all_spans.append(&mut spans) }
         }
         Ok(all_spans)
     }

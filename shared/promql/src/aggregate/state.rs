@@ -86,9 +86,10 @@ impl SumState {
 /// Returns the labels of the group that a series belongs to.
 pub(crate) fn group_labels(labels: &Labels, grouping: &Grouping) -> Labels {
     let is_listed = |name: &str| grouping.labels.iter().any(|label| label == name);
-    match grouping.without {
-        true => labels.filtered(|name| name != METRIC_NAME && !is_listed(name)),
-        false => labels.filtered(is_listed),
+    if grouping.without {
+        labels.filtered(|name| name != METRIC_NAME && !is_listed(name))
+    } else {
+        labels.filtered(is_listed)
     }
 }
 
@@ -97,9 +98,10 @@ pub(crate) fn count_values_labels(labels: &Labels, grouping: &Grouping, label: &
     let mut builder = labels.to_builder();
     builder.set(label, value);
     let is_listed = |name: &str| grouping.labels.iter().any(|label| label == name);
-    match grouping.without {
-        true => builder.finish().filtered(|name| name != METRIC_NAME && !is_listed(name)),
-        false => builder.finish().filtered(|name| name == label || is_listed(name)),
+    if grouping.without {
+        builder.finish().filtered(|name| name != METRIC_NAME && !is_listed(name))
+    } else {
+        builder.finish().filtered(|name| name == label || is_listed(name))
     }
 }
 

@@ -229,9 +229,10 @@ impl ColumnSums {
 
 fn decode_sums(input: &mut Reader<'_>, steps: usize) -> Result<Vec<f64>, CodecError> {
     let sums = input.f64s(steps)?;
-    match sums.iter().all(|sum| ExactSum::is_valid_part(*sum)) {
-        true => Ok(sums),
-        false => Err(CodecError::Invalid("exact sum has a component that is out of range")),
+    if sums.iter().all(|sum| ExactSum::is_valid_part(*sum)) {
+        Ok(sums)
+    } else {
+        Err(CodecError::Invalid("exact sum has a component that is out of range"))
     }
 }
 

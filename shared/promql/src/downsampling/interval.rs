@@ -113,10 +113,11 @@ pub(super) fn is_discontinuity(points: &SeriesPoints, index: usize, is_counter: 
     match (points.histogram_at(index - 1), points.histogram_at(index)) {
         (None, None) => {
             let (previous, current) = (points.floats[index - 1], points.floats[index]);
-            match is_counter {
+            if is_counter {
                 // A NaN, which may be a stale marker, hides a reset from queries only while it is kept.
-                true => current < previous || current.is_nan() || previous.is_nan() || has_new_start(),
-                false => is_stale(previous) || is_stale(current),
+                current < previous || current.is_nan() || previous.is_nan() || has_new_start()
+            } else {
+                is_stale(previous) || is_stale(current)
             }
         }
         (Some(previous), Some(current)) => {

@@ -226,9 +226,10 @@ impl Evaluator<'_> {
             let step_index = step as usize;
             let (sample, scalar_value) =
                 (StepValue::Histogram(histogram), StepValue::Float(scalar[step_index]));
-            let result = match swapped {
-                true => apply_operator(op, &scalar_value, &sample, pos, &mut self.annotations),
-                false => apply_operator(op, &sample, &scalar_value, pos, &mut self.annotations),
+            let result = if swapped {
+                apply_operator(op, &scalar_value, &sample, pos, &mut self.annotations)
+            } else {
+                apply_operator(op, &sample, &scalar_value, pos, &mut self.annotations)
             };
             match result {
                 Some((_, keep)) if binary.return_bool => {
@@ -261,9 +262,10 @@ impl Evaluator<'_> {
                     }
                     drop_name(column, self.options.delayed_name_removal);
                 }
-                match self.options.delayed_name_removal {
-                    true => QueryValue::Vector(columns),
-                    false => QueryValue::Vector(merge_same_labels(columns)?),
+                if self.options.delayed_name_removal {
+                    QueryValue::Vector(columns)
+                } else {
+                    QueryValue::Vector(merge_same_labels(columns)?)
                 }
             }
             other => other,

@@ -251,12 +251,11 @@ impl Evaluator<'_> {
                 column.floats[step as usize] = statistic(&histogram);
             }
             // Like Prometheus, keep the type and unit labels here if the name is removed immediately.
-            match self.options.delayed_name_removal {
-                true => drop_name(column, true),
-                false => {
-                    column.labels = column.labels.filtered(|name| name != METRIC_NAME);
-                    column.drop_name = true;
-                }
+            if self.options.delayed_name_removal {
+                drop_name(column, true)
+            } else {
+                column.labels = column.labels.filtered(|name| name != METRIC_NAME);
+                column.drop_name = true;
             }
         }
         self.merge_duplicates(columns)

@@ -392,9 +392,10 @@ impl Evaluator<'_> {
         let steps = grid.steps();
         let keeps_name = matches!(call.func, Function::LastOverTime | Function::FirstOverTime);
         let drop_name = !keeps_name || series.drop_name;
-        let labels = match drop_name && !self.options.delayed_name_removal {
-            true => drop_metric_schema(&series.labels),
-            false => series.labels.clone(),
+        let labels = if drop_name && !self.options.delayed_name_removal {
+            drop_metric_schema(&series.labels)
+        } else {
+            series.labels.clone()
         };
         let name = series.labels.name();
         let rate_kind = RateKind::from_function(call.func, spec.range_ms).filter(|_| {

@@ -68,9 +68,10 @@ fn merge_into(target: &mut SeriesColumn, other: SeriesColumn) -> Result<()> {
             return Err(duplicate_labelset_error());
         }
     }
-    match target.histograms.iter().any(|(step, _)| !is_absent(target.floats[*step as usize])) {
-        true => Err(duplicate_labelset_error()),
-        false => Ok(()),
+    if target.histograms.iter().any(|(step, _)| !is_absent(target.floats[*step as usize])) {
+        Err(duplicate_labelset_error())
+    } else {
+        Ok(())
     }
 }
 

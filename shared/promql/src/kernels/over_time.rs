@@ -102,9 +102,10 @@ pub(crate) fn last(window: &SampleWindow<'_>) -> Option<WindowValue> {
 
 pub(crate) fn edge_timestamp(window: &SampleWindow<'_>, last: bool) -> Option<WindowValue> {
     let both = [window.t_ms, window.histogram_t_ms];
-    let t_ms = match last {
-        true => both.iter().filter_map(|times| times.last()).max(),
-        false => both.iter().filter_map(|times| times.first()).min(),
+    let t_ms = if last {
+        both.iter().filter_map(|times| times.last()).max()
+    } else {
+        both.iter().filter_map(|times| times.first()).min()
     };
     t_ms.map(|t_ms| WindowValue::Float(*t_ms as f64 / 1000.0))
 }

@@ -60,9 +60,10 @@ pub(crate) fn extrapolated_rate(
         return context.reject_mixed_window();
     }
     if context.mode != RangeMode::Default {
-        return match window.floats.is_empty() {
-            true => extended::histogram_rate(context, window, is_counter, is_rate),
-            false => extended::float_rate(context, window, is_counter, is_rate),
+        return if window.floats.is_empty() {
+            extended::histogram_rate(context, window, is_counter, is_rate)
+        } else {
+            extended::float_rate(context, window, is_counter, is_rate)
         };
     }
     if window.floats.is_empty() {

@@ -32,9 +32,10 @@ impl HistogramChunk {
         }
         // The counts are in this order: total, zero bucket, positive buckets, negative buckets.
         let len = 2 + histogram.positive_buckets.len() + histogram.negative_buckets.len();
-        let mut counts = match self.is_float {
-            true => CountDecoder::Float(vec![XorValue::default(); len]),
-            false => CountDecoder::Integer(vec![DeltaValue::default(); len]),
+        let mut counts = if self.is_float {
+            CountDecoder::Float(vec![XorValue::default(); len])
+        } else {
+            CountDecoder::Integer(vec![DeltaValue::default(); len])
         };
         let (mut time, mut sum) = (DeltaValue::default(), XorValue::default());
         let mut starts = StartTimestamps::new(self.start_header);

@@ -32,9 +32,12 @@ pub fn detect_reset(current: &FloatHistogram, previous: &FloatHistogram) -> bool
     if threshold != current.zero_threshold || current.zero_count < previous_zero {
         return true;
     }
-    let side = |h: &FloatHistogram, positive: bool| match positive {
-        true => convert_to_layout(expand_spans(&h.positive_spans, &h.positive_buckets), h.schema, current),
-        false => convert_to_layout(expand_spans(&h.negative_spans, &h.negative_buckets), h.schema, current),
+    let side = |h: &FloatHistogram, positive: bool| {
+        if positive {
+            convert_to_layout(expand_spans(&h.positive_spans, &h.positive_buckets), h.schema, current)
+        } else {
+            convert_to_layout(expand_spans(&h.negative_spans, &h.negative_buckets), h.schema, current)
+        }
     };
     [true, false]
         .into_iter()

@@ -65,10 +65,13 @@ pub fn strip_buckets(points: &mut SeriesPoints) {
         let full = Arc::clone(histogram);
         let stale = is_stale(full.sum);
         let hint = match (&last, full.counter_reset_hint) {
-            (Some(last), CounterResetHint::Unknown) if !stale => match detect_reset(&full, last) {
-                true => CounterResetHint::Reset,
-                false => CounterResetHint::NotReset,
-            },
+            (Some(last), CounterResetHint::Unknown) if !stale => {
+                if detect_reset(&full, last) {
+                    CounterResetHint::Reset
+                } else {
+                    CounterResetHint::NotReset
+                }
+            }
             (_, hint) => hint,
         };
         *histogram = Arc::new(FloatHistogram {

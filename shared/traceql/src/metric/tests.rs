@@ -140,9 +140,10 @@ fn applies_second_stage_and_arithmetic() {
                 };
                 TimeSeries { labels, points: points.to_vec(), exemplars: vec![] }
             };
-            Ok::<_, ()>(match metric.by.is_empty() {
-                true => vec![series("", &[2.0, 0.0])],
-                false => vec![series("a", &[1.0, 3.0]), series("b", &[1.0, 5.0]), series("c", &[0.0, 3.0])],
+            Ok::<_, ()>(if metric.by.is_empty() {
+                vec![series("", &[2.0, 0.0])]
+            } else {
+                vec![series("a", &[1.0, 3.0]), series("b", &[1.0, 5.0]), series("c", &[0.0, 3.0])]
             })
         };
         let results = evaluate(&series, &mut evaluate_metric).unwrap();

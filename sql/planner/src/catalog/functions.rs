@@ -255,9 +255,10 @@ impl ScalarUDFImpl for CatalogFunction {
             (self.kernel)(&Call { name: self.name, catalog: &self.catalog, arguments: arguments.collect() })
         };
         let results = typed_array((0..row_count).map(evaluate).collect::<Result<_>>()?, self.type_name)?;
-        match is_constant {
-            true => ScalarValue::try_from_array(&results, 0).map(ColumnarValue::Scalar),
-            false => Ok(ColumnarValue::Array(results)),
+        if is_constant {
+            ScalarValue::try_from_array(&results, 0).map(ColumnarValue::Scalar)
+        } else {
+            Ok(ColumnarValue::Array(results))
         }
     }
 }

@@ -120,9 +120,12 @@ impl Catalog {
         match kind {
             _ if oid == 0 => Some("-".to_owned()),
             "regtype" => TYPES.iter().find(|info| info.oid == oid).map(|info| info.sql_name.clone()),
-            "regclass" => self.relation(oid).map(|relation| match relation.is_visible() {
-                true => quote_identifier(&relation.name).into_owned(),
-                false => format!("{}.{}", relation.schema, quote_identifier(&relation.name)),
+            "regclass" => self.relation(oid).map(|relation| {
+                if relation.is_visible() {
+                    quote_identifier(&relation.name).into_owned()
+                } else {
+                    format!("{}.{}", relation.schema, quote_identifier(&relation.name))
+                }
             }),
             _ => {
                 let found = self.objects(kind).into_iter().find(|object| object.0 == oid);

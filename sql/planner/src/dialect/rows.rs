@@ -66,9 +66,10 @@ fn check_size(fields: &[Expr]) -> Result<(), SqlError> {
         size += 1;
         if size > MAX_REPEATED_EXPRESSIONS { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
     };
-    match fields.iter().any(|field| visit_expressions(field, &mut count).is_break()) {
-        true => Err(SqlError::Invalid("the row is too complex to compare; compare its fields".to_owned())),
-        false => Ok(()),
+    if fields.iter().any(|field| visit_expressions(field, &mut count).is_break()) {
+        Err(SqlError::Invalid("the row is too complex to compare; compare its fields".to_owned()))
+    } else {
+        Ok(())
     }
 }
 

@@ -164,11 +164,13 @@ impl Resolver {
         needs_input |= wildcards.len() > 1 && wildcards.iter().any(|names| !names.is_empty());
         self.needs_tables |= needs_input && columns.iter().any(|column| column.name == UNKNOWN_COLUMNS);
 
-        let names =
-            select.projection.iter().zip(wildcards).flat_map(|(item, names)| match names.is_empty() {
-                true => vec![item_name(item).unwrap_or_else(|| "?column?".to_owned())],
-                false => names,
-            });
+        let names = select.projection.iter().zip(wildcards).flat_map(|(item, names)| {
+            if names.is_empty() {
+                vec![item_name(item).unwrap_or_else(|| "?column?".to_owned())]
+            } else {
+                names
+            }
+        });
         Ok(names.collect())
     }
 

@@ -204,9 +204,12 @@ fn is_lateral_unnest(table: &TableFactor) -> bool {
 /// receives each `UNNEST` together with the tables that it can refer to.
 fn nest_lateral_items(from: Vec<TableWithJoins>) -> Vec<TableWithJoins> {
     let single = |relation| TableWithJoins { relation, joins: Vec::new() };
-    let nest = |item: TableWithJoins| match item.joins.is_empty() {
-        true => item.relation,
-        false => TableFactor::NestedJoin { table_with_joins: Box::new(item), alias: None },
+    let nest = |item: TableWithJoins| {
+        if item.joins.is_empty() {
+            item.relation
+        } else {
+            TableFactor::NestedJoin { table_with_joins: Box::new(item), alias: None }
+        }
     };
     let cross_join = |relation| Join {
         relation,

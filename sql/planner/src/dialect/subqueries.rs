@@ -241,9 +241,10 @@ fn check_row_count(row_count: Expr) -> Expr {
     let check = |arguments: &[ColumnarValue]| {
         let arrays = ColumnarValue::values_to_arrays(arguments)?;
         let mut counts = arrays.iter().filter_map(|array| array.as_primitive_opt::<Int64Type>()).flatten();
-        match counts.any(|count| count > Some(1)) {
-            true => exec_err!("more than one row returned by a subquery used as an expression"),
-            false => Ok(ColumnarValue::Scalar(true.into())),
+        if counts.any(|count| count > Some(1)) {
+            exec_err!("more than one row returned by a subquery used as an expression")
+        } else {
+            Ok(ColumnarValue::Scalar(true.into()))
         }
     };
     let function = create_udf(

@@ -186,9 +186,10 @@ fn quantified_like(
 
     let left = Box::new(take(text));
     let right = Box::new(take(patterns));
-    Some(match quantifier == "all" {
-        true => ast::Expr::AllOp { left, compare_op, right },
-        false => ast::Expr::AnyOp { left, compare_op, right, is_some: false },
+    Some(if quantifier == "all" {
+        ast::Expr::AllOp { left, compare_op, right }
+    } else {
+        ast::Expr::AnyOp { left, compare_op, right, is_some: false }
     })
 }
 

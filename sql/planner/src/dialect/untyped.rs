@@ -55,10 +55,11 @@ impl ExprPlanner for UntypedPlanner {
 
         for (argument, target) in raw.args.iter_mut().zip(targets.unwrap_or_default()) {
             let target = target.data_type();
-            let needs_type = match rejects_text {
-                true => !target.is_null() && !target.is_string(),
+            let needs_type = if rejects_text {
+                !target.is_null() && !target.is_string()
+            } else {
                 // A driver encodes a parameter as the type that the server describes.
-                false => !is_quoted(argument) && (target.is_numeric() || target.is_temporal()),
+                !is_quoted(argument) && (target.is_numeric() || target.is_temporal())
             };
             if is_untyped(argument) && needs_type {
                 set_type(argument, target.clone());

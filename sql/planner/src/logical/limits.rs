@@ -86,17 +86,21 @@ fn expanded_size(
         uses = 1;
         Ok(TreeNodeRecursion::Continue)
     })?;
-    match size > MAX_EXPANDED_NODES {
-        true => Err(too_complex(&format!("{MAX_EXPANDED_NODES} operators in an expanded expression")).into()),
-        false => Ok(size),
+    if size > MAX_EXPANDED_NODES {
+        Err(too_complex(&format!("{MAX_EXPANDED_NODES} operators in an expanded expression")).into())
+    } else {
+        Ok(size)
     }
 }
 
 /// Interrupts long chains of casts with an identity function, whose nullability DataFusion computes only once.
 pub(super) fn split_cast_chains(plan: LogicalPlan) -> DataFusionResult<LogicalPlan> {
-    let split = |expr: Expr| match matches!(expr, Expr::Cast(_)) && nested_casts(&expr) >= MAX_NESTED_CASTS {
-        true => Ok(Transformed::yes(scalar_function(SIZE_CHECK)?.call(vec![expr]))),
-        false => Ok(Transformed::no(expr)),
+    let split = |expr: Expr| {
+        if matches!(expr, Expr::Cast(_)) && nested_casts(&expr) >= MAX_NESTED_CASTS {
+            Ok(Transformed::yes(scalar_function(SIZE_CHECK)?.call(vec![expr])))
+        } else {
+            Ok(Transformed::no(expr))
+        }
     };
     let plan =
         plan.rewrite_up_with_subqueries(|node| node.rewrite_each_expression(|expr| expr.rewrite_up(split)))?;
@@ -142,10 +146,11 @@ pub(super) fn check_constants(plan: &LogicalPlan) -> Result<(), SqlError> {
         LogicalPlan::Values(_) | LogicalPlan::TableScan(_) => Ok(TreeNodeRecursion::Continue),
         _ => node.apply_expressions(|expr| expr.apply(&mut add)),
     })?;
-    match bytes > MAX_CONSTANT_BYTES {
-        true => Err(SqlError::Limit(format!(
+    if bytes > MAX_CONSTANT_BYTES {
+        Err(SqlError::Limit(format!(
             "the constants of the query have more than {MAX_CONSTANT_BYTES} bytes; use IN or VALUES for long lists"
-        ))),
-        false => Ok(()),
+        )))
+    } else {
+        Ok(())
     }
 }

@@ -52,10 +52,12 @@ pub(super) async fn plan_with_parameters(
         dialect::resolve_names(state, query).await?;
     }
     let mut parameter_types: HashMap<_, _> = arguments.names.into_iter().map(|name| (name, None)).collect();
-    let check_bound = |name: &String| match values.contains_key(name) || unbound == UnboundParameters::UseNull
-    {
-        true => Ok(()),
-        false => Err(SqlError::Invalid(format!("the parameter ${name} has no value"))),
+    let check_bound = |name: &String| {
+        if values.contains_key(name) || unbound == UnboundParameters::UseNull {
+            Ok(())
+        } else {
+            Err(SqlError::Invalid(format!("the parameter ${name} has no value")))
+        }
     };
     parameter_types.keys().try_for_each(check_bound)?;
 

@@ -119,9 +119,10 @@ fn ordered_value(expr: &Expr) -> Option<&Expr> {
 fn order_aggregate(expr: &mut Expr, keys: &[SortExpr]) -> bool {
     let value = ordered_value(expr).cloned();
     let (Some(value), Expr::AggregateFunction(call)) = (value, expr) else { return false };
-    match call.params.distinct {
-        true => append_keys(&mut call.params.order_by, vec![value]),
-        false => append_order(&mut call.params.order_by, keys.to_vec()),
+    if call.params.distinct {
+        append_keys(&mut call.params.order_by, vec![value])
+    } else {
+        append_order(&mut call.params.order_by, keys.to_vec())
     }
 }
 
@@ -153,9 +154,10 @@ fn order_window(expr: &mut Expr, keys: &[SortExpr]) -> bool {
         || (name == "first_value"
             && frame.start_bound.is_unbounded()
             && frame.end_bound == WindowFrameBound::CurrentRow)
-        || match is_whole_partition {
-            true => ORDER_DEPENDENT_AGGREGATES.contains(&name),
-            false => frame.units == WindowFrameUnits::Rows && (is_aggregate || name.ends_with("_value")),
+        || if is_whole_partition {
+            ORDER_DEPENDENT_AGGREGATES.contains(&name)
+        } else {
+            frame.units == WindowFrameUnits::Rows && (is_aggregate || name.ends_with("_value"))
         };
     needs_order && append_order(&mut call.params.order_by, keys.to_vec())
 }

@@ -62,9 +62,10 @@ impl<'a> ColumnWriter<'a> {
             }
             other => {
                 let formatter = ArrayFormatter::try_new(array, &FormatOptions::new())?;
-                match other.is_numeric() || *other == DataType::Boolean {
-                    true => ColumnValues::Literal(formatter),
-                    false => ColumnValues::Formatted(formatter),
+                if other.is_numeric() || *other == DataType::Boolean {
+                    ColumnValues::Literal(formatter)
+                } else {
+                    ColumnValues::Formatted(formatter)
                 }
             }
         };

@@ -70,13 +70,14 @@ fn with_size_limit(subquery: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn Execution
     let value = Arc::new(Column::new(subquery.schema().field(0).name(), 0));
     let check = guard_expr(vec![value], |arguments| {
         let values = ColumnarValue::values_to_arrays(arguments)?;
-        match !values[0].is_empty()
+        if !values[0].is_empty()
             && ScalarValue::try_from_array(&values[0], 0)?.compacted().size() > MAX_SUBQUERY_BYTES
         {
-            true => resources_err!(
+            resources_err!(
                 "the value of a subquery has more than {MAX_SUBQUERY_BYTES} bytes; use IN or a join"
-            ),
-            false => Ok(()),
+            )
+        } else {
+            Ok(())
         }
     });
     Ok(Arc::new(FilterExec::try_new(check, subquery)?))

@@ -80,9 +80,12 @@ fn aggregate_within_shards(plan: &Arc<dyn ExecutionPlan>) -> Result<Option<Arc<d
         aggregate_within_shards(input)?
     } else {
         let Some((partial, scan)) = shard_local_phase(input.as_ref()) else { return Ok(None) };
-        let rows = Arc::clone(partial.input()).transform_up(|node| match node.is::<TableScanExec>() {
-            true => Ok(Transformed::yes(Arc::new(scan.clone()) as Arc<dyn ExecutionPlan>)),
-            false => Ok(Transformed::no(node)),
+        let rows = Arc::clone(partial.input()).transform_up(|node| {
+            if node.is::<TableScanExec>() {
+                Ok(Transformed::yes(Arc::new(scan.clone()) as Arc<dyn ExecutionPlan>))
+            } else {
+                Ok(Transformed::no(node))
+            }
         })?;
         Some(Arc::new(AggregateExec::try_new(
             AggregateMode::SinglePartitioned,

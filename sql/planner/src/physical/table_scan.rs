@@ -158,9 +158,10 @@ impl ExecutionPlan for TableScanExec {
         &self,
         projection: &ProjectionExec,
     ) -> Result<Option<Arc<dyn ExecutionPlan>>> {
-        match self.scope.pushdown() {
-            true => read_members(projection, &self.scan, |scan, schema| self.with_scan(scan, schema)),
-            false => Ok(None),
+        if self.scope.pushdown() {
+            read_members(projection, &self.scan, |scan, schema| self.with_scan(scan, schema))
+        } else {
+            Ok(None)
         }
     }
 }

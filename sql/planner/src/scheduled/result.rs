@@ -23,12 +23,15 @@ pub(crate) async fn encode_result(
     max_bytes: usize,
 ) -> Result<Bytes, Error> {
     let schema = storable_schema(result.schema())?;
-    let check_size = |bytes: usize| match bytes <= max_bytes {
-        true => Ok(()),
-        false => Err(Error::Execution(format!(
-            "the result of one period exceeds the limit of {max_bytes} bytes as Parquet; return fewer rows or \
+    let check_size = |bytes: usize| {
+        if bytes <= max_bytes {
+            Ok(())
+        } else {
+            Err(Error::Execution(format!(
+                "the result of one period exceeds the limit of {max_bytes} bytes as Parquet; return fewer rows or \
              shorten the interval"
-        ))),
+            )))
+        }
     };
     let mut writer = new_writer(Arc::clone(&schema))?;
     let mut memory = QueryResources::default();

@@ -91,11 +91,12 @@ fn is_label(field: &Field) -> Result<bool, Error> {
         DataType::Dictionary(_, values) => values.as_ref(),
         other => other,
     };
-    match data_type.is_string() || data_type.is_numeric() {
-        true => Ok(data_type.is_string()),
-        false => Err(Error::BadData(format!(
+    if data_type.is_string() || data_type.is_numeric() {
+        Ok(data_type.is_string())
+    } else {
+        Err(Error::BadData(format!(
             "column {name:?} has type {data_type}, but a query that writes metrics must return only \
              text and numbers"
-        ))),
+        )))
     }
 }

@@ -68,9 +68,8 @@ impl ColumnEncoder {
     }
 
     fn write_element(&self, index: usize, out: &mut BytesMut) -> Option<()> {
-        write_with_length(self.values.is_null(index), out, |out| match self.is_binary {
-            true => self.write_binary(index, out),
-            false => self.write_text(index, out),
+        write_with_length(self.values.is_null(index), out, |out| {
+            if self.is_binary { self.write_binary(index, out) } else { self.write_text(index, out) }
         })
     }
 
@@ -206,11 +205,13 @@ fn convert(array: &ArrayRef, base: BaseType) -> Result<ArrayRef, ArrowError> {
     }
     let (nulls, options) = (array.logical_nulls(), FormatOptions::default().with_null("NULL"));
     let formatter = ArrayFormatter::try_new(array.as_ref(), &options)?;
-    let texts =
-        (0..array.len()).map(|index| match nulls.as_ref().is_some_and(|nulls| nulls.is_null(index)) {
-            true => Ok(None),
-            false => formatter.value(index).try_to_string().map(Some),
-        });
+    let texts = (0..array.len()).map(|index| {
+        if nulls.as_ref().is_some_and(|nulls| nulls.is_null(index)) {
+            Ok(None)
+        } else {
+            formatter.value(index).try_to_string().map(Some)
+        }
+    });
     let texts = texts.collect::<Result<StringViewArray, ArrowError>>()?;
     Ok(Arc::new(texts))
 }

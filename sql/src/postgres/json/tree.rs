@@ -224,9 +224,10 @@ fn without_exponent(number: &str) -> Option<String> {
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
 
     let shift = exponent.unsigned_abs() as usize;
-    let (digits, point) = match exponent < 0 {
-        true => (format!("{}{whole}{fraction}", "0".repeat(shift)), whole.len()),
-        false => (format!("{whole}{fraction:0<shift$}"), whole.len() + shift),
+    let (digits, point) = if exponent < 0 {
+        (format!("{}{whole}{fraction}", "0".repeat(shift)), whole.len())
+    } else {
+        (format!("{whole}{fraction:0<shift$}"), whole.len() + shift)
     };
 
     let (whole, fraction) = digits.split_at_checked(point)?;

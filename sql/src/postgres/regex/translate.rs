@@ -59,9 +59,10 @@ fn take_prefix(rest: &mut &str, prefix: &str) -> bool {
 }
 
 fn push_literal(character: char, result: &mut String) {
-    match character.is_whitespace() {
-        true => result.extend(character.escape_unicode()),
-        false => regex_syntax::escape_into(character.encode_utf8(&mut [0; 4]), result),
+    if character.is_whitespace() {
+        result.extend(character.escape_unicode())
+    } else {
+        regex_syntax::escape_into(character.encode_utf8(&mut [0; 4]), result)
     }
 }
 

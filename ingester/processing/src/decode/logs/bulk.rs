@@ -84,11 +84,10 @@ fn timestamp_rejection(time_ms: i64, accepted: &RangeInclusive<i64>) -> Option<S
     let time = format_timestamp(time_ms);
     let earliest = format_timestamp(*accepted.start());
     let latest = format_timestamp(*accepted.end());
-    Some(match time_ms < *accepted.start() {
-        true => format!("timestamp {time} is before the retention horizon {earliest}"),
-        false => {
-            format!("timestamp {time} is after the latest accepted time {latest}; check the client's clock")
-        }
+    Some(if time_ms < *accepted.start() {
+        format!("timestamp {time} is before the retention horizon {earliest}")
+    } else {
+        format!("timestamp {time} is after the latest accepted time {latest}; check the client's clock")
     })
 }
 

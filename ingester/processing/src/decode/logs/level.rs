@@ -48,9 +48,8 @@ fn read_level_keys<'a, T>(pairs: &[(&str, &'a str)], read: impl Fn(&'a str) -> O
 
 /// Returns the known level that labels or metadata name. As in Loki, `notice` keeps its name.
 pub(super) fn named_level(pairs: &[(&str, &str)]) -> Option<&'static str> {
-    read_level_keys(pairs, |value| match value.eq_ignore_ascii_case("notice") {
-        true => Some("notice"),
-        false => level_from_value(value),
+    read_level_keys(pairs, |value| {
+        if value.eq_ignore_ascii_case("notice") { Some("notice") } else { level_from_value(value) }
     })
 }
 

@@ -91,9 +91,10 @@ fn parse_checkpoint(proxy: &Proxy, text: &str) -> Result<Option<TailCheckpoint>,
 fn format_checkpoint(proxy: &Proxy, checkpoint: &TailCheckpoint) -> String {
     let map = proxy.scatter().cluster().map();
     let mut proxies = map.nodes.iter().filter(|node| node.alive && node.role.as_str() == "proxy");
-    match proxies.all(|node| node.version == env!("CARGO_PKG_VERSION")) {
-        true => checkpoint.format(&map.cluster_id),
-        false => format_cursor(checkpoint.cursor),
+    if proxies.all(|node| node.version == env!("CARGO_PKG_VERSION")) {
+        checkpoint.format(&map.cluster_id)
+    } else {
+        format_cursor(checkpoint.cursor)
     }
 }
 

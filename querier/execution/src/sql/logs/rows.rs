@@ -114,9 +114,10 @@ impl RowBlock for LogRows<'_> {
         if let Some(index) = self.columns.iter().position(|candidate| Some(candidate.field) == field) {
             let RecordColumn { builder, array, .. } = &mut self.columns[index];
             let array = Arc::clone(array.get_or_insert_with(|| Arc::new(builder.finish()) as ArrayRef));
-            return match array.len() == self.entries.len() && rows.len() == array.len() {
-                true => Ok(array),
-                false => dictionary::encode(gather(&self.entries, &rows), array).map_err(Error::internal),
+            return if array.len() == self.entries.len() && rows.len() == array.len() {
+                Ok(array)
+            } else {
+                dictionary::encode(gather(&self.entries, &rows), array).map_err(Error::internal)
             };
         }
 

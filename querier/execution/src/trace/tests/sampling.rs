@@ -52,8 +52,7 @@ fn sample(node: &TestShard, range: SamplingRange, default_keep: f64) {
         .with_pins(pins.iter().map(|(pin_range, query)| (to_ns(*pin_range), query.as_str())));
 
     let change_seq = store.last_change_seq(SHARD, range).unwrap();
-    let result =
-        evaluate_rules(&node.reader(), &rules, to_ns(range), &AtomicBool::new(false)).unwrap();
+    let result = evaluate_rules(&node.reader(), &rules, to_ns(range), &AtomicBool::new(false)).unwrap();
     let validated = store.validate_sampling(SHARD, &tenant, (range, change_seq), result.decision.unwrap());
     node.append(SHARD, validated.unwrap());
 }

@@ -108,9 +108,10 @@ impl StoreReader {
             let shared = self.shared_traces(source, earlier)?;
 
             // After sampling, the parts of a trace can have different weights, so they must be read together.
-            match shared.is_empty() || source.is_sampled {
-                true => Ok(Vec::from_iter(shared)),
-                false => self.traces_with_repeated_span_ids(shared, source, earlier),
+            if shared.is_empty() || source.is_sampled {
+                Ok(Vec::from_iter(shared))
+            } else {
+                self.traces_with_repeated_span_ids(shared, source, earlier)
             }
         })?;
         Ok((!traces.is_empty()).then_some(traces))

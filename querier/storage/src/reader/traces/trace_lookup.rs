@@ -64,9 +64,10 @@ impl<'a> TraceLookup<'a> {
             Ok::<_, Error>(hashes)
         };
 
-        let hashes = match is_worth_reading {
-            true => Some(reader.cache.get_or_load(key, read_hashes)?),
-            false => reader.cache.get(key),
+        let hashes = if is_worth_reading {
+            Some(reader.cache.get_or_load(key, read_hashes)?)
+        } else {
+            reader.cache.get(key)
         };
         Ok(hashes.map(|hashes| self.hashes.get_or_init(|| hashes)))
     }

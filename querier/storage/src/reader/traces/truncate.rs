@@ -40,9 +40,10 @@ impl EarliestSpans {
     /// Adds spans in any order. Duplicates are allowed.
     pub(super) fn add(&mut self, spans: Vec<SpanRecord>) {
         self.bytes += total_bytes(&spans);
-        match self.spans.is_empty() {
-            true => self.spans = spans,
-            false => self.spans.extend(spans),
+        if self.spans.is_empty() {
+            self.spans = spans
+        } else {
+            self.spans.extend(spans)
         }
         // Allow some slack, because sorting after every addition would take longer than reading the spans.
         if self.bytes > self.max_bytes.saturating_add(self.max_bytes / 8) {

@@ -294,15 +294,16 @@ impl SnapshotSender {
         let Some((day_ms, entry, segment)) = self.cold_files.pop_front() else { return Ok(false) };
         if let Some(path) = self.core.cold_context().path(self.handle.id, day_ms, &entry) {
             let name = path.segment_name(segment);
-            let file = match self.cold_options.known_files.contains(&xxh3_64(name.as_bytes())) {
-                true => Bytes::new(),
-                false => match path.read_segment(&*self.core.cold()?.bucket, segment) {
+            let file = if self.cold_options.known_files.contains(&xxh3_64(name.as_bytes())) {
+                Bytes::new()
+            } else {
+                match path.read_segment(&*self.core.cold()?.bucket, segment) {
                     Err(error) if self.cold_options.skip_unreadable => {
                         tracing::warn!(file = %name, %error, "omitting an unreadable cold file from a backup");
                         Bytes::new()
                     }
                     result => result?,
-                },
+                }
             };
             encode_item(&mut self.buffer, ItemKind::ColdFile, name.as_bytes(), &file);
         }

@@ -128,9 +128,10 @@ impl SpanBlock<'_> {
             summaries.into_boxed_slice()
         };
 
-        match self.has_partial_traces {
-            true => Ok(Arc::new(load(self.rows()))),
-            false => self.cached(AttributeScope::Span, ("traces", name), || Ok(load(&self.stored_rows()))),
+        if self.has_partial_traces {
+            Ok(Arc::new(load(self.rows())))
+        } else {
+            self.cached(AttributeScope::Span, ("traces", name), || Ok(load(&self.stored_rows())))
         }
     }
 
@@ -197,9 +198,10 @@ impl SpanBlock<'_> {
             Some(ColumnCache { cache, is_read_only }) => {
                 let mut cache_key = cache.key(CacheKeyKind::SpanColumn);
                 cache_key.number(self.index.id).bytes(&name_hash.to_le_bytes());
-                match is_read_only {
-                    true => cache.get(cache_key.finish()).map_or_else(|| load().map(Arc::new), Ok)?,
-                    false => cache.get_or_load(cache_key.finish(), load)?,
+                if is_read_only {
+                    cache.get(cache_key.finish()).map_or_else(|| load().map(Arc::new), Ok)?
+                } else {
+                    cache.get_or_load(cache_key.finish(), load)?
                 }
             }
             None => Arc::new(load()?),

@@ -39,9 +39,10 @@ impl FrameContent {
     fn read(block: &[u8], input: &mut Reader<'_>) -> Result<Self, Error> {
         let content = frame::read(input)?;
         let end = block.len() - input.rest().len();
-        Ok(match block[..end].ends_with(&content) {
-            true => Self::InBlock(end - content.len()..end),
-            false => Self::Decompressed(content),
+        Ok(if block[..end].ends_with(&content) {
+            Self::InBlock(end - content.len()..end)
+        } else {
+            Self::Decompressed(content)
         })
     }
 

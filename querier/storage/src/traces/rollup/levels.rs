@@ -140,9 +140,10 @@ impl RollupMerger {
             (!merged.groups.is_empty()).then_some(merged)
         };
         let Some(finest) = merge(&self.levels[FINEST_LEVEL].rollups) else { return EncodedLevels::default() };
-        let mut encoded = match self.levels.iter().any(|level| level.is_incomplete) {
-            true => encode_levels(&finest, 0, true),
-            false => EncodedLevels::default(),
+        let mut encoded = if self.levels.iter().any(|level| level.is_incomplete) {
+            encode_levels(&finest, 0, true)
+        } else {
+            EncodedLevels::default()
         };
         for (level, encoded) in self.levels.iter().zip(&mut encoded) {
             if !level.is_incomplete {

@@ -28,11 +28,10 @@ pub(super) fn past_range(params: &OnCallRangeParams, default_length_ms: i64) -> 
 }
 
 pub(super) fn check_limit(limit: u64, max: u64) -> Result<usize, ApiError> {
-    match (1..=max).contains(&limit) {
-        true => Ok(limit as usize),
-        false => {
-            Err(ApiError::bad_request(format!("invalid limit \"{limit}\"; use a number from 1 to {max}")))
-        }
+    if (1..=max).contains(&limit) {
+        Ok(limit as usize)
+    } else {
+        Err(ApiError::bad_request(format!("invalid limit \"{limit}\"; use a number from 1 to {max}")))
     }
 }
 

@@ -236,9 +236,10 @@ impl SpanAggregator {
 
     #[inline]
     fn measure(&self, value: &Value<'_>) -> Option<Measurement> {
-        let bucket = match self.is_bucketed {
-            true => Some(Bucket::from_value(value, self.is_precise).or(self.zero_bucket)?),
-            false => None,
+        let bucket = if self.is_bucketed {
+            Some(Bucket::from_value(value, self.is_precise).or(self.zero_bucket)?)
+        } else {
+            None
         };
         Some((Some(value.number()?), bucket))
     }

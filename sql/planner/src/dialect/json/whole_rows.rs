@@ -50,9 +50,10 @@ pub(in crate::dialect) fn expand_whole_rows(select: &mut Select, columns: &[Inpu
             let key = format!("{}:", serde_json::Value::from(without_suffix(name)));
             call_syntax("concat", vec![text_syntax(&key), element(value(name))])
         };
-        let mut row = match is_count {
-            true => number_syntax(1),
-            false => call_syntax("json", vec![enclose("{", ",", names.iter().map(member).collect(), "}")]),
+        let mut row = if is_count {
+            number_syntax(1)
+        } else {
+            call_syntax("json", vec![enclose("{", ",", names.iter().map(member).collect(), "}")])
         };
         if has_outer_join {
             let value_count = call_syntax("num_nonnulls", names.iter().map(value).collect());

@@ -198,9 +198,10 @@ impl Domain {
             let result = Expr::Column(column);
             let data_type = result.get_type(groups.plan.schema())?;
             let empty = call.func.default_value(&data_type)?;
-            columns.push(match empty.is_null() {
-                true => result,
-                false => when(result.clone().is_null(), lit(empty)).otherwise(result)?.alias(name),
+            columns.push(if empty.is_null() {
+                result
+            } else {
+                when(result.clone().is_null(), lit(empty)).otherwise(result)?.alias(name)
             });
         }
 

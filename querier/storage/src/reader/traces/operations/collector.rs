@@ -97,9 +97,10 @@ impl<'q> OperationCollector<'q> {
             let service = Some(entry.name);
             if self.query.fields == OperationFields::Service {
                 let item = Operation { service: entry.name, ..Operation::default() };
-                match self.items.contains(&item) {
-                    true => drop(self.listed_services.insert(*hash)),
-                    false => candidates.push(Candidate { service, item: Some(item), starts: entry.starts }),
+                if self.items.contains(&item) {
+                    self.listed_services.insert(*hash);
+                } else {
+                    candidates.push(Candidate { service, item: Some(item), starts: entry.starts });
                 }
             } else if entry.has_operations() {
                 entry.visit_operations(|operation, starts| {

@@ -122,11 +122,10 @@ impl Observer {
             self.episodes.iter_mut().filter(|(instance, episode)| view.lists(instance, episode))
         {
             (episode.min_acknowledged_ms, episode.max_acknowledged_ms) =
-                match episode.last_silenced_ms < view.time_ms {
-                    true => (until_ms, until_ms),
-                    false => {
-                        (episode.min_acknowledged_ms.min(until_ms), episode.max_acknowledged_ms.max(until_ms))
-                    }
+                if episode.last_silenced_ms < view.time_ms {
+                    (until_ms, until_ms)
+                } else {
+                    (episode.min_acknowledged_ms.min(until_ms), episode.max_acknowledged_ms.max(until_ms))
                 };
         }
 
