@@ -23,7 +23,7 @@ struct RawTraceRules {
 #[serde(deny_unknown_fields)]
 struct RawTraceRule {
     name: String,
-    #[serde(default)]
+    #[serde(default, deserialize_with = "tricord_yaml::null_as_default")]
     tenants: Vec<String>,
     /// The TraceQL query that selects traces. The `match` key is optional, but its value must not be empty.
     #[serde(default, rename = "match", deserialize_with = "deserialize_null_as_empty")]
@@ -90,6 +90,12 @@ impl file::FileContent for TraceRulesContent {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn tenants_without_a_value_are_an_empty_list() {
+        let hash = |text: &str| parse_trace_rules(text).unwrap().rules_hash;
+        assert_eq!(hash("rules: [{name: a, tenants: , keep: 1}]"), hash("rules: [{name: a, keep: 1}]"));
+    }
 
     #[test]
     fn errors_identify_invalid_rule() {

@@ -44,7 +44,16 @@ pub(crate) struct ExportArguments {
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct OverridesFile {
     #[serde(default)]
-    overrides: BTreeMap<String, BTreeMap<String, Value>>,
+    overrides: BTreeMap<String, BTreeMap<String, LimitValue>>,
+}
+
+/// The value of a limit. A JSON value cannot hold `.inf`.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(untagged)]
+enum LimitValue {
+    Integer(u64),
+    Float(f64),
+    Other(Value),
 }
 
 /// Returns the key of a limit in an overrides file.
@@ -54,7 +63,7 @@ fn name_in_file(limit: &str) -> &str {
 }
 
 /// Converts a tenant's Mimir limits. Also returns the names of the limits that Tricord does not support.
-fn from_mimir_limits(mimir_limits: &BTreeMap<String, Value>) -> Result<(LimitOverrides, Vec<String>)> {
+fn from_mimir_limits(mimir_limits: &BTreeMap<String, LimitValue>) -> Result<(LimitOverrides, Vec<String>)> {
     let (mut known, mut unknown) = (serde_json::Map::new(), Vec::new());
     for (name, value) in mimir_limits {
         let Some(tricord_name) =
@@ -63,17 +72,23 @@ fn from_mimir_limits(mimir_limits: &BTreeMap<String, Value>) -> Result<(LimitOve
             unknown.push(name.clone());
             continue;
         };
-        let number = value.as_f64().filter(|number| *number >= 0.0);
-        let Some(number) = number else { bail!("{name}: {value} is not a non-negative number") };
-        // Mimir allows fractional rates.
-        known.insert((*tricord_name).to_owned(), (number.ceil() as u64).into());
+        let number = match value {
+            LimitValue::Integer(number) => *number,
+            // Mimir allows fractional rates.
+            LimitValue::Float(number) if *number >= 0.0 => number.ceil() as u64,
+            LimitValue::Float(number) => bail!("{name}: {number} is not a non-negative number"),
+            LimitValue::Other(value) => bail!("{name}: {value} is not a non-negative number"),
+        };
+        known.insert((*tricord_name).to_owned(), number.into());
     }
     Ok((serde_json::from_value(known.into())?, unknown))
 }
 
-fn to_mimir_limits(limits: &LimitOverrides) -> BTreeMap<String, Value> {
+fn to_mimir_limits(limits: &LimitOverrides) -> BTreeMap<String, LimitValue> {
     let entries = LimitOverrides::NAMES.iter().zip(limits.values());
-    entries.filter_map(|(name, value)| Some((name_in_file(name).to_owned(), Value::from(value?)))).collect()
+    entries
+        .filter_map(|(name, value)| Some((name_in_file(name).to_owned(), LimitValue::Integer(value?))))
+        .collect()
 }
 
 /// Sets the limits from an overrides file. Limits that the file does not mention are unchanged.
@@ -148,7 +163,10 @@ mod tests {
         let all: LimitOverrides = serde_json::from_value(Value::Object(all.collect())).unwrap();
         assert_eq!(from_mimir_limits(&to_mimir_limits(&all)).unwrap(), (all, vec![]));
 
-        let invalid = BTreeMap::from([("ingestion_rate".to_owned(), Value::from("many"))]);
+        let unlimited = tricord_yaml::from_str("ingestion_rate: .inf").unwrap();
+        assert_eq!(from_mimir_limits(&unlimited).unwrap().0.rate, Some(u64::MAX));
+
+        let invalid = BTreeMap::from([("ingestion_rate".to_owned(), LimitValue::Other("many".into()))]);
         assert!(from_mimir_limits(&invalid).unwrap_err().to_string().contains("ingestion_rate"));
     }
 }
