@@ -89,7 +89,7 @@ fn bodies_by_group(server: &ComparedServer, name: &str) -> Value {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs Alertmanager"]
 async fn webhook_bodies_equal_those_of_alertmanager() -> Result<()> {
-    // The YAML parser expects tags for enums, so the steps are converted through JSON.
+    // The YAML reader supports only unit variants of enums, so the steps are converted through JSON.
     let scenarios: BTreeMap<String, Vec<ScenarioStep>> =
         serde_json::from_value(tricord_yaml::from_str(SCENARIOS)?)?;
     let servers = ServerPair::start().await?;
