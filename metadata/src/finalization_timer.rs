@@ -16,7 +16,7 @@ pub(crate) const CHECKPOINT_KEY: &str = "running-time";
 const MIN_CHECKPOINTS: u32 = 10;
 const MAX_CHECKPOINT_INTERVAL: Duration = Duration::from_secs(10 * 60);
 /// An older checkpoint is ignored, because the previous release may have run the cluster since.
-const CHECKPOINT_TTL_MS: u64 = 86_400_000;
+const CHECKPOINT_TTL_MS: u64 = 3_600_000;
 /// A longer time between two observations is not counted, because the leader did not see the cluster run.
 const MAX_OBSERVATION_GAP: Duration = Duration::from_secs(10);
 
@@ -197,10 +197,10 @@ mod tests {
     fn restart_resumes_a_recent_checkpoint_and_ignores_the_downtime() {
         let mut fixture = Fixture::new(100);
         fixture.run(Upgraded, 45);
-        fixture.restart_after(DAY_S / 2);
+        fixture.restart_after(30 * 60);
         assert_eq!(fixture.remaining_s(), 61);
 
-        fixture.restart_after(DAY_S);
+        fixture.restart_after(60 * 60);
         assert_eq!(fixture.remaining_s(), 100);
     }
 
