@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use anyhow::Result;
 use prost::Message;
+use tricord_testkit::decoder_fixtures::loki::{PushEntry, PushRequest, PushStream, push_entry};
 use tricord_testkit::prompb;
 
 use super::client_seed;
@@ -39,56 +40,13 @@ pub(crate) struct EncodedPush {
     pub(crate) bytes: u64,
 }
 
-/// Loki's `PushRequest`, with only the fields that clients set.
-#[derive(Clone, PartialEq, Message)]
-struct PushRequest {
-    #[prost(message, repeated, tag = "1")]
-    streams: Vec<PushStream>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct PushStream {
-    #[prost(string, tag = "1")]
-    labels: String,
-    #[prost(message, repeated, tag = "2")]
-    entries: Vec<PushEntry>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct PushEntry {
-    #[prost(message, optional, tag = "1")]
-    timestamp: Option<Timestamp>,
-    #[prost(string, tag = "2")]
-    line: String,
-    #[prost(message, repeated, tag = "3")]
-    metadata: Vec<LabelPair>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct Timestamp {
-    #[prost(int64, tag = "1")]
-    seconds: i64,
-    #[prost(int32, tag = "2")]
-    nanos: i32,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct LabelPair {
-    #[prost(string, tag = "1")]
-    name: String,
-    #[prost(string, tag = "2")]
-    value: String,
-}
-
-impl PushEntry {
-    fn new(time_ns: i64, line: LogLine) -> Self {
-        let pair = |name: &str, value: &str| LabelPair { name: name.to_owned(), value: value.to_owned() };
-        let (seconds, nanos) = (time_ns / 1_000_000_000, (time_ns % 1_000_000_000) as i32);
-        // Structured lines contain the trace ID. Plain-text lines get it as structured metadata.
-        let trace_id = (!line.text.contains("trace_id")).then(|| pair("trace_id", &line.trace_id));
-        let metadata = [pair("level", line.level)].into_iter().chain(trace_id).collect();
-        Self { timestamp: Some(Timestamp { seconds, nanos }), line: line.text, metadata }
+fn to_entry(time_ns: i64, line: &LogLine) -> PushEntry {
+    let mut metadata = vec![("level", line.level)];
+    // Structured lines contain the trace ID. Plain-text lines get it as structured metadata.
+    if !line.text.contains("trace_id") {
+        metadata.push(("trace_id", line.trace_id.as_str()));
     }
+    push_entry(time_ns, &line.text, &metadata)
 }
 
 /// One client's requests, and the ID of a trace from the middle of its time range.
@@ -153,7 +111,7 @@ impl ClientLoad {
                 .entry(stream)
                 .or_insert_with(|| (stream_labels(service, stream), vec![]))
                 .1;
-            entries.push(PushEntry::new(time_ns, line));
+            entries.push(to_entry(time_ns, &line));
             if builder.bytes >= spec.bytes_per_request {
                 load.requests.push(std::mem::take(&mut builder).finish()?);
             }
@@ -172,7 +130,7 @@ struct PushBuilder {
 
 impl PushBuilder {
     fn finish(self) -> Result<EncodedPush> {
-        let streams = self.streams.into_values().map(|(labels, entries)| PushStream { labels, entries });
+        let streams = self.streams.into_values().map(|(labels, entries)| PushStream { labels, entries, hash: 0 });
         let request = PushRequest { streams: streams.collect() };
         let lines = request.streams.iter().map(|stream| stream.entries.len() as u64).sum();
         let body = prompb::snappy_compress(&request.encode_to_vec())?;
