@@ -407,7 +407,7 @@ mod tests {
     fn cached_routes_follow_the_rules_and_resends_have_rewritten_labels() {
         let label = |name: &str, value: &str| pb::Label { name: name.into(), value: value.into() };
         let labels = vec![label("__name__", "up"), label("pod", "a")];
-        let samples = vec![pb::Sample { value: 1.0, timestamp: 5, start_timestamp: 0 }];
+        let samples = vec![pb::Sample::new(5, 1.0)];
         let series = pb::TimeSeries { labels, samples, ..Default::default() };
         let bytes = pb::WriteRequest { timeseries: vec![series], metadata: vec![] }.encode_to_vec();
         let (cache, tenant) = (LabelCache::default(), Tenant::default());
@@ -435,7 +435,7 @@ mod tests {
     fn isolates_tenants_and_evicts_unused_entries() {
         let label = |name: &str, value: &str| pb::Label { name: name.into(), value: value.into() };
         let labels = vec![label("__name__", "up"), label("instance", "i"), label("job", "j")];
-        let samples = vec![pb::Sample { value: 1.0, timestamp: 5, start_timestamp: 0 }];
+        let samples = vec![pb::Sample::new(5, 1.0)];
         let series = pb::TimeSeries { labels, samples, ..Default::default() };
         let request = pb::WriteRequest { timeseries: vec![series], metadata: vec![] };
         let cache = LabelCache::default();

@@ -6,25 +6,7 @@ use anyhow::Result;
 use prost::Message;
 use tricord_model::{BucketSpan, FloatHistogram, Labels, SampleValue, SeriesPoints};
 
-use crate::prompb::{Histogram, Sample, Span, snappy_compress};
-
-#[derive(Clone, PartialEq, Message)]
-struct Request {
-    #[prost(string, repeated, tag = "4")]
-    symbols: Vec<String>,
-    #[prost(message, repeated, tag = "5")]
-    timeseries: Vec<TimeSeries>,
-}
-
-#[derive(Clone, PartialEq, Message)]
-struct TimeSeries {
-    #[prost(uint32, repeated, tag = "1")]
-    labels_refs: Vec<u32>,
-    #[prost(message, repeated, tag = "2")]
-    samples: Vec<Sample>,
-    #[prost(message, repeated, tag = "3")]
-    histograms: Vec<Histogram>,
-}
+use crate::prompb::{Histogram, Sample, Span, TimeSeriesV2, WriteRequestV2, snappy_compress};
 
 /// The interned strings of a request. The first symbol is the empty string.
 struct SymbolTable {
@@ -75,11 +57,12 @@ pub fn remote_write_v2_body(series: &[(Labels, SeriesPoints)]) -> Result<Vec<u8>
         }
         for (samples, histograms) in [(samples, vec![]), (vec![], histograms)] {
             if samples.len() + histograms.len() > 0 {
-                timeseries.push(TimeSeries { labels_refs: labels_refs.clone(), samples, histograms });
+                let labels_refs = labels_refs.clone();
+                timeseries.push(TimeSeriesV2 { labels_refs, samples, histograms, ..TimeSeriesV2::default() });
             }
         }
     }
-    let request = Request { symbols: symbols.strings, timeseries };
+    let request = WriteRequestV2 { symbols: symbols.strings, timeseries };
     snappy_compress(&request.encode_to_vec())
 }
 

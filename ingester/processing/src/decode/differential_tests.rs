@@ -25,7 +25,7 @@ pub(crate) fn any_series() -> impl Strategy<Value = pb::TimeSeries> {
     let labels = prop::collection::vec(prop_oneof![3 => label, 1 => metric_name], 0..6);
     let sample = (any::<i64>(), any::<u64>(), prop_oneof![3 => Just(0), 1 => any::<i64>()]).prop_map(
         |(timestamp, bits, start_timestamp)| pb::Sample {
-            value: f64::from_bits(bits),
+            value: Some(f64::from_bits(bits)),
             timestamp,
             start_timestamp,
         },
@@ -52,7 +52,8 @@ fn expected_series(series: &pb::TimeSeries) -> Option<SeriesSummary> {
         pairs.push((name, value));
     }
     let labels = Labels::from_pairs(pairs.iter().map(|(name, value)| (name.as_str(), value.as_str())));
-    let floats = series.samples.iter().map(|s| (s.timestamp, s.start_timestamp, Some(s.value.to_bits())));
+    let bits = |sample: &pb::Sample| sample.value.unwrap_or_default().to_bits();
+    let floats = series.samples.iter().map(|s| (s.timestamp, s.start_timestamp, Some(bits(s))));
     let histograms = series.histograms.iter().map(|h| (h.timestamp, h.start_timestamp, None));
     let samples: Vec<_> = floats.chain(histograms).collect();
     (!labels.name().is_empty() && !samples.is_empty()).then_some((labels, samples))

@@ -139,12 +139,12 @@ fn reduces_histogram_resolution_to_stored_maximum() {
     let high_resolution = pb::Histogram {
         schema: 10,
         positive_spans: vec![
-            pb::BucketSpan { offset: 2, length: 2 },
-            pb::BucketSpan { offset: 0, length: 2 },
-            pb::BucketSpan { offset: 30, length: 1 },
+            pb::Span { offset: 2, length: 2 },
+            pb::Span { offset: 0, length: 2 },
+            pb::Span { offset: 30, length: 1 },
         ],
         positive_deltas: vec![1, 0, 0, 0, 0],
-        negative_spans: vec![pb::BucketSpan { offset: -3, length: 1 }],
+        negative_spans: vec![pb::Span { offset: -3, length: 1 }],
         negative_deltas: vec![2],
         ..integer_histogram()
     };
@@ -169,7 +169,7 @@ fn reports_invalid_histograms() {
         (pb::Histogram { positive_deltas: vec![1], ..valid.clone() }, "spans need 3 buckets"),
         (pb::Histogram { positive_deltas: vec![1, -2, 1], ..valid.clone() }, "negative"),
         (pb::Histogram { count_int: Some(9), ..valid.clone() }, "its count is 9"),
-        (pb::Histogram { sum: f64::NAN, count_int: Some(6), ..valid.clone() }, "its count is 6"),
+        (pb::Histogram { sum: Some(f64::NAN), count_int: Some(6), ..valid.clone() }, "its count is 6"),
     ];
     for (invalid, reason) in cases {
         let histograms = vec![invalid, valid.clone()];
@@ -179,8 +179,8 @@ fn reports_invalid_histograms() {
         assert!(decoded.rejected.reasons[0].contains(reason), "{:?}", decoded.rejected.reasons);
     }
     for accepted in [
-        pb::Histogram { sum: f64::NAN, count_int: Some(12), ..valid.clone() },
-        pb::Histogram { sum: STALE_NAN, ..Default::default() },
+        pb::Histogram { sum: Some(f64::NAN), count_int: Some(12), ..valid.clone() },
+        pb::Histogram { sum: Some(STALE_NAN), ..Default::default() },
     ] {
         let input =
             pb::TimeSeries { histograms: vec![accepted], ..series(labels(&[("__name__", "m")]), vec![]) };
