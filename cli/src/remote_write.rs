@@ -4,25 +4,24 @@ use std::collections::BTreeMap;
 
 use anyhow::{Context, Result};
 use tricord_model::{Labels, SampleValue};
-use tricord_remote_write::{ProtoLabel, ProtoSample, TimeSeries, WriteRequest};
+use tricord_remote_write::{Label, Sample, TimeSeries, WriteRequest};
 
 /// Encodes samples as a remote write request body. The samples of each series must be in timestamp order.
 pub fn encode_request(samples: &[(Labels, tricord_model::Sample)]) -> Result<Vec<u8>> {
-    let mut series: BTreeMap<&Labels, Vec<ProtoSample>> = BTreeMap::new();
+    let mut series: BTreeMap<&Labels, Vec<Sample>> = BTreeMap::new();
     for (labels, sample) in samples {
         // Histograms never occur here, because they cannot be rebuilt from JSON query responses.
         if let SampleValue::Float(value) = sample.value {
-            series.entry(labels).or_default().push(ProtoSample { value: Some(value), t_ms: sample.t_ms });
+            series.entry(labels).or_default().push(Sample::new(sample.t_ms, value));
         }
     }
-    let label = |(name, value): (&str, &str)| ProtoLabel { name: name.to_owned(), value: value.to_owned() };
     let series = series.into_iter().map(|(labels, samples)| TimeSeries {
-        labels: labels.iter().map(label).collect(),
+        labels: labels.iter().map(|(name, value)| Label::new(name, value)).collect(),
         samples,
-        exemplars: Vec::new(),
+        ..TimeSeries::default()
     });
 
-    let request = WriteRequest { series: series.collect(), metadata: Vec::new() };
+    let request = WriteRequest { timeseries: series.collect(), metadata: Vec::new() };
     request.to_body().context("cannot compress the remote write request")
 }
 
@@ -38,9 +37,9 @@ pub(crate) fn decode_request(body: &[u8]) -> Vec<(String, i64, u64)> {
         series
             .samples
             .into_iter()
-            .map(move |sample| (name.clone(), sample.t_ms, sample.value.unwrap().to_bits()))
+            .map(move |sample| (name.clone(), sample.timestamp, sample.value.unwrap().to_bits()))
     };
-    request.series.into_iter().flat_map(series_samples).collect()
+    request.timeseries.into_iter().flat_map(series_samples).collect()
 }
 
 #[cfg(test)]

@@ -222,7 +222,7 @@ fn remote_write_seeds() -> Vec<Vec<u8>> {
         .with_sample(1_700_000_015_000, f64::NAN);
     let plain = tricord_testkit::remote_write_body(&[floats]).unwrap();
     vec![
-        decompress_snappy(&prompb::WriteRequest { timeseries: vec![series] }.body().unwrap()),
+        decompress_snappy(&prompb::write_request_body(vec![series]).unwrap()),
         decompress_snappy(&plain),
     ]
 }

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tricord_testkit::decoder_fixtures::loki::{PushRequest, PushStream, push_entry};
-use tricord_testkit::prompb::{Exemplar, Label, Sample, TimeSeries, WriteRequest, snappy_compress};
+use tricord_testkit::prompb::{Exemplar, Label, Sample, TimeSeries, snappy_compress, write_request_body};
 use tricord_testkit::{SingleProcess, TestClient, env_number, eventually, free_ports, now_ns};
 
 use crate::BINARY;
@@ -177,7 +177,7 @@ async fn send_exemplars(client: &TestClient, values: &mut ValueGenerator) -> Res
             histograms: Vec::new(),
         };
         let headers = [("Content-Type", "application/x-protobuf"), ("Content-Encoding", "snappy")];
-        let body = WriteRequest { timeseries: vec![series] }.body()?;
+        let body = write_request_body(vec![series])?;
         client.post("/api/v1/write", &headers, body).await?.success()?;
     }
     Ok(())

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use serde_json::json;
-use tricord_testkit::prompb::{Exemplar, Label, Sample, TimeSeries, WriteRequest};
+use tricord_testkit::prompb::{Exemplar, Label, Sample, TimeSeries, write_request_body};
 use tricord_testkit::{SingleProcess, TestClient};
 
 use crate::BINARY;
@@ -69,7 +69,7 @@ async fn old_exemplar_does_not_fail_samples_in_same_request() -> Result<()> {
         ..TimeSeries::default()
     };
     let headers = [("content-type", "application/x-protobuf"), ("content-encoding", "snappy")];
-    let body = WriteRequest { timeseries: vec![series] }.body()?;
+    let body = write_request_body(vec![series])?;
     let client = tricord.client();
     client
         .post("/api/v1/write", &headers, body)

@@ -13,7 +13,7 @@ use tempfile::TempDir;
 use tokio::process::Command;
 use tricord_model::STALE_NAN;
 use tricord_model::time_units::HOUR_MS;
-use tricord_testkit::prompb::{Histogram, Label, Sample, Span, TimeSeries, WriteRequest};
+use tricord_testkit::prompb::{Histogram, Label, Sample, Span, TimeSeries, write_request_body};
 use tricord_testkit::remote_read::{ReadQuery, ReadSeries, SAMPLES, decode_samples, remote_read_body};
 use tricord_testkit::{START_TIMEOUT, SingleProcess, TestClient, TestProcess, eventually, free_ports};
 
@@ -262,7 +262,7 @@ fn recent_series(start_ms: i64) -> Result<Vec<u8>> {
         TimeSeries { histograms: floats.collect(), ..series("float") },
         TimeSeries { samples, ..series("stale") },
     ];
-    WriteRequest { timeseries }.body()
+    write_request_body(timeseries)
 }
 
 #[tokio::test]

@@ -2,7 +2,7 @@
 
 use anyhow::{Context, Result, ensure};
 use serde_json::{Value, json};
-use tricord_testkit::prompb::{Exemplar, Label, Sample, TimeSeries, WriteRequest};
+use tricord_testkit::prompb::{Exemplar, Label, Sample, TimeSeries, write_request_body};
 use tricord_testkit::{
     RemoteSeries, START_TIMEOUT, SingleProcess, TestClient, TestSpan, TestStream, eventually,
 };
@@ -50,7 +50,7 @@ impl Fixture {
             ..TimeSeries::default()
         };
         let headers = [("content-type", "application/x-protobuf"), ("content-encoding", "snappy")];
-        let body = WriteRequest { timeseries: vec![series] }.body()?;
+        let body = write_request_body(vec![series])?;
         self.client.post("/api/v1/write", &headers, body).await?.success()?;
 
         let point = json!({

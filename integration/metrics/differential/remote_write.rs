@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use anyhow::Result;
-use tricord_testkit::prompb::{Histogram, Label, Sample, Span, TimeSeries, WriteRequest};
+use tricord_testkit::prompb::{Histogram, Label, Sample, Span, TimeSeries, write_request_body};
 
 use super::data::{DataSet, NativeHistogram, TestSeries};
 
 /// Encodes a data set as one Snappy-compressed protobuf request.
 pub(super) fn encode_write_request(data: &DataSet) -> Result<Vec<u8>> {
-    WriteRequest { timeseries: data.0.iter().map(to_time_series).collect() }.body()
+    write_request_body(data.0.iter().map(to_time_series).collect())
 }
 
 fn to_time_series(series: &TestSeries) -> TimeSeries {

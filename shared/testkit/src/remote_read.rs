@@ -5,7 +5,7 @@ use prost::Message;
 
 use crate::chunks;
 pub use crate::histogram::ReadHistogram;
-use crate::prompb::{Histogram, Label, Sample, Span, TimeSeries, WriteRequest};
+use crate::prompb::{Histogram, Label, Sample, Span, TimeSeries, write_request_body};
 
 /// The `SAMPLES` response type.
 pub const SAMPLES: i32 = 0;
@@ -288,5 +288,5 @@ pub fn remote_write_body_with_histograms(series: &[ReadSeries]) -> Result<Vec<u8
         exemplars: Vec::new(),
         histograms: series.histograms.iter().map(histogram).collect(),
     };
-    WriteRequest { timeseries: series.iter().map(to_proto).collect() }.body()
+    write_request_body(series.iter().map(to_proto).collect())
 }

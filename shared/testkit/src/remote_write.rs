@@ -2,7 +2,7 @@
 
 use anyhow::Result;
 
-use crate::prompb::{Label, Sample, TimeSeries, WriteRequest};
+use crate::prompb::{Label, Sample, TimeSeries, write_request_body};
 
 /// A series and its samples, to be sent with remote write.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -41,5 +41,5 @@ pub fn remote_write_body(series: &[RemoteSeries]) -> Result<Vec<u8>> {
         samples: series.samples.iter().map(|(time_ms, value)| Sample::new(*time_ms, *value)).collect(),
         ..TimeSeries::default()
     });
-    WriteRequest { timeseries: timeseries.collect() }.body()
+    write_request_body(timeseries.collect())
 }

@@ -11,7 +11,7 @@ use tricord_api::client::prometheus::QueryResult;
 use tricord_api::routes::{ingestion, prometheus};
 use tricord_cli::client::{ApiClient, ClientOptions};
 use tricord_demo::{Exemplar, MetricFamily, MetricType, Series, ShowcaseBatch};
-use tricord_remote_write::{ProtoExemplar, ProtoLabel, ProtoMetadata, ProtoSample, TimeSeries, WriteRequest};
+use tricord_remote_write::{Exemplar as ProtoExemplar, Label, MetricMetadata, Sample, TimeSeries, WriteRequest};
 use tricord_runtime::{Backoff, LogLimiter};
 
 use super::pprof::encode_push_request;
@@ -51,17 +51,17 @@ fn encode_series(series: Vec<Series>) -> Result<Vec<u8>> {
         series.iter().map(|series| (series.family.name, series.family)).collect();
     let metadata = families.into_values().map(to_metadata).collect();
 
-    let request = WriteRequest { series: series.into_iter().map(to_time_series).collect(), metadata };
+    let request = WriteRequest { timeseries: series.into_iter().map(to_time_series).collect(), metadata };
     request.to_body().context("cannot compress the remote write request")
 }
 
-fn to_metadata(family: &MetricFamily) -> ProtoMetadata {
+fn to_metadata(family: &MetricFamily) -> MetricMetadata {
     let (metric_type, unit) = match family.metric_type {
         MetricType::Counter => (1, ""),
         MetricType::Gauge => (2, ""),
         MetricType::Histogram => (3, "seconds"),
     };
-    ProtoMetadata {
+    MetricMetadata {
         metric_type,
         family: family.name.to_owned(),
         help: family.help.to_owned(),
@@ -72,17 +72,18 @@ fn to_metadata(family: &MetricFamily) -> ProtoMetadata {
 fn to_time_series(series: Series) -> TimeSeries {
     let Series { family, labels, samples, exemplars } = series;
     let to_exemplar = |exemplar: Exemplar| ProtoExemplar {
-        labels: vec![ProtoLabel {
+        labels: vec![Label {
             name: family.trace_id_label.to_owned(),
             value: format!("{:032x}", exemplar.trace_id),
         }],
         value: exemplar.seconds,
-        t_ms: exemplar.time_ms,
+        timestamp: exemplar.time_ms,
     };
     TimeSeries {
-        labels: labels.into_iter().map(|(name, value)| ProtoLabel { name: name.to_owned(), value }).collect(),
-        samples: samples.into_iter().map(|(t_ms, value)| ProtoSample { value: Some(value), t_ms }).collect(),
+        labels: labels.into_iter().map(|(name, value)| Label { name: name.to_owned(), value }).collect(),
+        samples: samples.into_iter().map(|(t_ms, value)| Sample::new(t_ms, value)).collect(),
         exemplars: exemplars.into_iter().map(to_exemplar).collect(),
+        histograms: Vec::new(),
     }
 }
 

@@ -3,7 +3,7 @@
 
 use prost::Message;
 
-pub use crate::prompb::{ExemplarV2, Histogram, MetadataV2, Sample, Span, TimeSeriesV2, WriteRequestV2};
+pub use crate::prompb::{ExemplarV2, Histogram, MetadataV2, MetricMetadata, Sample, Span, TimeSeriesV2, WriteRequestV2};
 
 #[derive(Clone, PartialEq, Message)]
 pub struct WriteRequest {
@@ -42,18 +42,6 @@ pub struct Exemplar {
     pub value: f64,
     #[prost(int64, tag = "3")]
     pub timestamp: i64,
-}
-
-#[derive(Clone, PartialEq, Message)]
-pub struct MetricMetadata {
-    #[prost(int32, tag = "1")]
-    pub kind: i32,
-    #[prost(string, tag = "2")]
-    pub family: String,
-    #[prost(string, tag = "4")]
-    pub help: String,
-    #[prost(string, tag = "5")]
-    pub unit: String,
 }
 
 pub fn labels(pairs: &[(&str, &str)]) -> Vec<Label> {
