@@ -14,7 +14,7 @@ use tricord_profile::ProfileChunk;
 use tricord_routing::{FORMAT_LEVEL, NodeInfo, NodeRole, ShardConfig, ShardMap};
 use tricord_runtime::{MemoryBudget, TokenBuckets, TokenRate};
 use tricord_wire::proto::datanode as pb;
-use tricord_wire::{DataNode, Error as WireError, ErrorKind, ResponseStream};
+use tricord_wire::{DataNode, Error as WireError, ErrorKind};
 
 use crate::{Config, Ingester, IngesterDeps};
 
@@ -147,10 +147,6 @@ impl FakeNode {
     }
 }
 
-fn unsupported<T>() -> Result<T, WireError> {
-    Err(WireError::new(ErrorKind::Internal, "not implemented by the fake data node"))
-}
-
 #[async_trait::async_trait]
 impl DataNode for FakeNode {
     async fn write(&self, request: pb::WriteRequest) -> Result<pb::WriteResponse, WireError> {
@@ -204,52 +200,13 @@ impl DataNode for FakeNode {
         Ok(pb::WriteResponse { shards: request.shards.iter().map(write_shard).collect() })
     }
 
-    async fn delete(&self, _: pb::DeleteRequest) -> Result<pb::WriteResponse, WireError> {
-        unsupported()
-    }
-
     async fn take_rate(&self, request: pb::TakeRateRequest) -> Result<pb::TakeRateResponse, WireError> {
         if self.fails_rate_calls.load(Ordering::Relaxed) {
-            return unsupported();
+            return Err(WireError::internal("the rate limiter has failed"));
         }
         let token_rate = TokenRate { rate: request.rate, burst: request.burst };
         let result = self.rates.take(&request.tenant, request.items, token_rate, Duration::ZERO);
         Ok(pb::TakeRateResponse { wait_us: result.err().map_or(0, |wait| wait.as_micros() as u64) })
-    }
-
-    async fn replicate(&self, _: pb::ReplicateRequest) -> Result<pb::ReplicateResponse, WireError> {
-        unsupported()
-    }
-
-    async fn beacon(&self, _: pb::BeaconRequest) -> Result<pb::BeaconResponse, WireError> {
-        unsupported()
-    }
-
-    async fn install_snapshot(
-        &self,
-        _: ResponseStream<pb::SnapshotChunk>,
-    ) -> Result<pb::SnapshotResponse, WireError> {
-        unsupported()
-    }
-
-    async fn backup(&self, _: pb::BackupRequest) -> Result<ResponseStream<pb::SnapshotChunk>, WireError> {
-        unsupported()
-    }
-
-    async fn restore(&self, _: ResponseStream<pb::SnapshotChunk>) -> Result<pb::SnapshotResponse, WireError> {
-        unsupported()
-    }
-
-    async fn execute(&self, _: pb::ExecuteRequest) -> Result<ResponseStream<pb::ExecuteChunk>, WireError> {
-        unsupported()
-    }
-
-    async fn flush(&self, _: pb::FlushRequest) -> Result<pb::FlushResponse, WireError> {
-        unsupported()
-    }
-
-    async fn status(&self, _: pb::NodeStatusRequest) -> Result<pb::NodeStatusResponse, WireError> {
-        unsupported()
     }
 }
 

@@ -96,6 +96,7 @@ impl UnregisteredNode {
     }
 }
 
+#[deny(clippy::missing_trait_methods)]
 #[async_trait::async_trait]
 impl DataNode for GateState {
     async fn write(&self, request: pb::WriteRequest) -> Result<pb::WriteResponse, Error> {

@@ -19,6 +19,7 @@ use crate::state::MetadataCommand;
 /// Maximum number of unusable jobs in a scraper's lease. It must exceed the number of scrape jobs that a tenant can store.
 const MAX_UNUSABLE_JOBS: usize = 1024;
 
+#[deny(clippy::missing_trait_methods)]
 #[async_trait::async_trait]
 impl Metadata for MetadataMember {
     async fn register(&self, request: pb::RegisterRequest) -> Result<pb::RegisterResponse, Error> {

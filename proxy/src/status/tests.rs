@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use tokio::sync::Semaphore;
 use tricord_wire::proto::metadata as pb;
-use tricord_wire::{Error as WireError, ErrorKind, Metadata, ResponseStream};
+use tricord_wire::{Error as WireError, Metadata};
 
 use super::*;
 use crate::http_status::HttpStatus;
@@ -16,63 +16,15 @@ struct CountingMetadata {
     permits: Semaphore,
 }
 
-fn unused<T>() -> Result<T, WireError> {
-    Err(WireError::new(ErrorKind::Invalid, "not part of this test"))
-}
-
-macro_rules! unused {
-    ($($method:ident($request:ident) -> $response:ident;)*) => {
-        #[async_trait::async_trait]
-        impl Metadata for CountingMetadata {
-            $(async fn $method(&self, _: pb::$request) -> Result<pb::$response, WireError> {
-                unused()
-            })*
-
-            async fn status(
-                &self,
-                _: pb::MetadataStatusRequest,
-            ) -> Result<pb::MetadataStatusResponse, WireError> {
-                self.calls.fetch_add(1, Ordering::SeqCst);
-                assert_eq!(self.running.fetch_add(1, Ordering::SeqCst), 0, "status calls must not overlap");
-                self.permits.acquire().await.unwrap().forget();
-                self.running.fetch_sub(1, Ordering::SeqCst);
-                Ok(pb::MetadataStatusResponse { raft_term: 5, ..Default::default() })
-            }
-
-            async fn watch(&self, _: pb::WatchRequest) -> Result<ResponseStream<pb::ShardMap>, WireError> {
-                unused()
-            }
-        }
-    };
-}
-unused! {
-    register(RegisterRequest) -> RegisterResponse;
-    heartbeat(HeartbeatRequest) -> HeartbeatResponse;
-    visit(HeartbeatRequest) -> HeartbeatResponse;
-    propose(ProposeRequest) -> ProposeResponse;
-    init(InitRequest) -> InitResponse;
-    finalize_upgrade(FinalizeUpgradeRequest) -> FinalizeUpgradeResponse;
-    change_member(ChangeMemberRequest) -> ChangeMemberResponse;
-    drain(DrainRequest) -> DrainResponse;
-    gone(GoneRequest) -> GoneResponse;
-    set_replication(SetReplicationRequest) -> SetReplicationResponse;
-    set_limits(SetLimitsRequest) -> SetLimitsResponse;
-    delete_tenant(DeleteTenantRequest) -> DeleteTenantResponse;
-    set_write_rules(SetWriteRulesRequest) -> SetWriteRulesResponse;
-    set_credential(SetCredentialRequest) -> SetCredentialResponse;
-    rule_groups(RuleGroupsRequest) -> RuleGroupsResponse;
-    set_rule_group(SetRuleGroupRequest) -> SetRuleGroupResponse;
-    lease_rules(LeaseRulesRequest) -> LeaseRulesResponse;
-    lease_scraper(LeaseScraperRequest) -> LeaseScraperResponse;
-    read_records(ReadRecordsRequest) -> RecordChanges;
-    commit_records(CommitRecordsRequest) -> CommitRecordsResponse;
-    demote(DemoteRequest) -> DemoteResponse;
-    report_health(HealthReport) -> HealthResponse;
-    commit_spread_streams(CommitRecordsRequest) -> CommitRecordsResponse;
-    list_record_tenants(ListRecordTenantsRequest) -> ListRecordTenantsResponse;
-    import_records(ImportRecordsRequest) -> ImportRecordsResponse;
-    set_restoring(SetRestoringRequest) -> SetRestoringResponse;
-    raft(RaftRequest) -> RaftResponse;
+#[async_trait::async_trait]
+impl Metadata for CountingMetadata {
+    async fn status(&self, _: pb::MetadataStatusRequest) -> Result<pb::MetadataStatusResponse, WireError> {
+        self.calls.fetch_add(1, Ordering::SeqCst);
+        assert_eq!(self.running.fetch_add(1, Ordering::SeqCst), 0, "status calls must not overlap");
+        self.permits.acquire().await.unwrap().forget();
+        self.running.fetch_sub(1, Ordering::SeqCst);
+        Ok(pb::MetadataStatusResponse { raft_term: 5, ..Default::default() })
+    }
 }
 
 fn setup() -> (Arc<CountingMetadata>, ClusterStatusCache) {

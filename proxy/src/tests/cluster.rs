@@ -286,29 +286,6 @@ impl DataNode for FakeNode {
         Ok(pb::WriteResponse { shards })
     }
 
-    async fn replicate(&self, _: pb::ReplicateRequest) -> Result<pb::ReplicateResponse, WireError> {
-        Err(WireError::internal("not part of this test"))
-    }
-
-    async fn beacon(&self, _: pb::BeaconRequest) -> Result<pb::BeaconResponse, WireError> {
-        Err(WireError::internal("not part of this test"))
-    }
-
-    async fn install_snapshot(
-        &self,
-        _: ResponseStream<pb::SnapshotChunk>,
-    ) -> Result<pb::SnapshotResponse, WireError> {
-        Err(WireError::internal("not part of this test"))
-    }
-
-    async fn backup(&self, _: pb::BackupRequest) -> Result<ResponseStream<pb::SnapshotChunk>, WireError> {
-        Err(WireError::internal("not part of this test"))
-    }
-
-    async fn restore(&self, _: ResponseStream<pb::SnapshotChunk>) -> Result<pb::SnapshotResponse, WireError> {
-        Err(WireError::internal("not part of this test"))
-    }
-
     async fn execute(
         &self,
         request: pb::ExecuteRequest,
@@ -339,10 +316,6 @@ impl DataNode for FakeNode {
         let pending = if request.clean { self.pending_deletes.load(Ordering::Relaxed) } else { 0 };
         let deletes_left = pending as u64;
         Ok(pb::FlushResponse { windows: 2, bytes: 10, merged, merged_bytes: merged * 7, deletes_left })
-    }
-
-    async fn status(&self, _: pb::NodeStatusRequest) -> Result<pb::NodeStatusResponse, WireError> {
-        Err(WireError::internal("not part of this test"))
     }
 }
 

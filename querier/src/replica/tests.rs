@@ -31,55 +31,14 @@ use tricord_wire::proto::metadata::ShardMap as EncodedMap;
 use tricord_wire::{DataNode, Error, ErrorKind, ResponseStream};
 
 use super::read_map;
-use crate::{Config, Querier, QuerierDeps};
+use crate::{Config, Querier, QuerierDeps, StartupGate};
 
 const SHARDS: u32 = 4;
 const DEADLINE: Duration = Duration::from_secs(60);
 
-/// A node that fails every request.
-struct DeadNode;
-
-#[async_trait::async_trait]
-impl DataNode for DeadNode {
-    async fn write(&self, _: pb::WriteRequest) -> Result<pb::WriteResponse, Error> {
-        Err(node_down())
-    }
-    async fn delete(&self, _: pb::DeleteRequest) -> Result<pb::WriteResponse, Error> {
-        Err(node_down())
-    }
-    async fn replicate(&self, _: pb::ReplicateRequest) -> Result<pb::ReplicateResponse, Error> {
-        Err(node_down())
-    }
-    async fn beacon(&self, _: pb::BeaconRequest) -> Result<pb::BeaconResponse, Error> {
-        Err(node_down())
-    }
-    async fn install_snapshot(
-        &self,
-        _: ResponseStream<pb::SnapshotChunk>,
-    ) -> Result<pb::SnapshotResponse, Error> {
-        Err(node_down())
-    }
-    async fn backup(&self, _: pb::BackupRequest) -> Result<ResponseStream<pb::SnapshotChunk>, Error> {
-        Err(node_down())
-    }
-
-    async fn restore(&self, _: ResponseStream<pb::SnapshotChunk>) -> Result<pb::SnapshotResponse, Error> {
-        Err(node_down())
-    }
-
-    async fn execute(&self, _: pb::ExecuteRequest) -> Result<ResponseStream<pb::ExecuteChunk>, Error> {
-        Err(node_down())
-    }
-    async fn flush(&self, _: pb::FlushRequest) -> Result<pb::FlushResponse, Error> {
-        Err(node_down())
-    }
-    async fn status(&self, _: pb::NodeStatusRequest) -> Result<pb::NodeStatusResponse, Error> {
-        Err(node_down())
-    }
-}
-
-fn node_down() -> Error {
-    Error::new(ErrorKind::Unavailable, "the node is down")
+/// Returns a node that fails every request as unavailable, which is what a gate does until it is opened.
+fn dead_node() -> Arc<dyn DataNode> {
+    StartupGate::default().service()
 }
 
 fn address(node: u64) -> NodeAddress {
@@ -167,7 +126,7 @@ async fn start_node(cluster: &ClusterHandle, dir: &Path, node: u64, config: Conf
 
 /// Simulates the crash of a node.
 async fn kill(cluster: &ClusterHandle, querier: Querier, node: u64) {
-    cluster.set_local(NodeId(node), Arc::new(DeadNode));
+    cluster.set_local(NodeId(node), dead_node());
     querier.kill().await;
 }
 
@@ -484,7 +443,7 @@ async fn sole_replica_serves_after_restart() {
     let querier = start(&cluster, dir.path(), 1).await;
     must_write(&cluster, 1, 20).await;
     assert_eq!(read(&cluster, 1).await, BTreeMap::from([(1, (0..21).collect())]));
-    cluster.set_local(NodeId(1), Arc::new(DeadNode));
+    cluster.set_local(NodeId(1), dead_node());
     querier.stop().await.unwrap();
     let querier = start(&cluster, dir.path(), 1).await;
     assert_eq!(read(&cluster, 1).await, BTreeMap::from([(1, (0..21).collect())]), "after a flush too");

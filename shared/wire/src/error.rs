@@ -117,6 +117,11 @@ impl Error {
         Self::new(ErrorKind::Internal, error.to_string())
     }
 
+    /// Creates the error of a call that a service does not implement.
+    pub(crate) fn unsupported(call: &str) -> Self {
+        Self::new(ErrorKind::Invalid, format!("this service does not support the call {call}"))
+    }
+
     /// Returns whether the same request may succeed later or on another node.
     #[must_use]
     pub fn retryable(&self) -> bool {

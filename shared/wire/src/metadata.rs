@@ -20,11 +20,18 @@ macro_rules! metadata_service {
         ///
         /// A member that is not the leader rejects leader-only calls with `NotServing`. If it knows the
         /// leader's address, the error message ends with that address.
+        ///
+        /// A call that is not implemented fails with `Invalid`, so a test double names only those that it serves.
         #[async_trait::async_trait]
         pub trait Metadata: Send + Sync + 'static {
-            $($(#[$doc])* async fn $method(&self, request: pb::$request) -> Result<pb::$response, Error>;)*
+            $($(#[$doc])* async fn $method(&self, _request: pb::$request) -> Result<pb::$response, Error> {
+                Err(Error::unsupported(stringify!($method)))
+            })*
+
             /// Streams the current shard map and every later change.
-            async fn watch(&self, request: pb::WatchRequest) -> Result<ResponseStream<pb::ShardMap>, Error>;
+            async fn watch(&self, _request: pb::WatchRequest) -> Result<ResponseStream<pb::ShardMap>, Error> {
+                Err(Error::unsupported("watch"))
+            }
         }
 
         #[async_trait::async_trait]

@@ -176,7 +176,7 @@ async fn restore_takes_new_epoch_if_a_replica_is_joining() {
     let chunks = backup(&cluster, 1, 0).await;
     for (joining, min_epoch) in [(vec![], 1), (vec![2], 3)] {
         let cluster = ClusterHandle::fixed(shard_map(1, &[1], &joining, 2, 1));
-        cluster.set_local(NodeId(2), Arc::new(DeadNode));
+        cluster.set_local(NodeId(2), dead_node());
         let node = start(&cluster, &dir.path().join(format!("with-{}", joining.len())), 1).await;
         let started = Instant::now();
         while let Err(error) = restore(&cluster, 1, readdress(&cluster, chunks.clone(), 1)).await {

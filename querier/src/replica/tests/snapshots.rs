@@ -22,12 +22,6 @@ struct BreakingLink {
 
 #[async_trait::async_trait]
 impl DataNode for BreakingLink {
-    async fn write(&self, _: pb::WriteRequest) -> Result<pb::WriteResponse, Error> {
-        Err(node_down())
-    }
-    async fn delete(&self, _: pb::DeleteRequest) -> Result<pb::WriteResponse, Error> {
-        Err(node_down())
-    }
     async fn replicate(&self, request: pb::ReplicateRequest) -> Result<pb::ReplicateResponse, Error> {
         self.node.replicate(request).await
     }
@@ -55,21 +49,16 @@ impl DataNode for BreakingLink {
         let response = self.node.install_snapshot(chunks).await?;
         if self.continuations.load(Ordering::SeqCst) == 3 { Err(node_down()) } else { Ok(response) }
     }
-    async fn backup(&self, _: pb::BackupRequest) -> Result<ResponseStream<pb::SnapshotChunk>, Error> {
-        Err(node_down())
-    }
-    async fn restore(&self, _: ResponseStream<pb::SnapshotChunk>) -> Result<pb::SnapshotResponse, Error> {
-        Err(node_down())
-    }
     async fn execute(&self, request: pb::ExecuteRequest) -> Result<ResponseStream<pb::ExecuteChunk>, Error> {
         self.node.execute(request).await
-    }
-    async fn flush(&self, _: pb::FlushRequest) -> Result<pb::FlushResponse, Error> {
-        Err(node_down())
     }
     async fn status(&self, request: pb::NodeStatusRequest) -> Result<pb::NodeStatusResponse, Error> {
         self.node.status(request).await
     }
+}
+
+fn node_down() -> Error {
+    Error::new(ErrorKind::Unavailable, "the node is down")
 }
 
 /// Returns log records that take about 250 kB on disk.

@@ -79,10 +79,6 @@ impl FakeMember {
     }
 }
 
-fn unsupported<T>() -> Result<T, Error> {
-    Err(Error::new(ErrorKind::Invalid, "not implemented by this fake"))
-}
-
 #[async_trait::async_trait]
 impl Metadata for FakeMember {
     async fn register(&self, request: pb::RegisterRequest) -> Result<pb::RegisterResponse, Error> {
@@ -101,12 +97,6 @@ impl Metadata for FakeMember {
         counter.fetch_add(1, Ordering::SeqCst);
         Ok(pb::HeartbeatResponse { map_version: 1, lease_ms: 150 })
     }
-    async fn visit(&self, _: pb::HeartbeatRequest) -> Result<pb::HeartbeatResponse, Error> {
-        unsupported()
-    }
-    async fn propose(&self, _: pb::ProposeRequest) -> Result<pb::ProposeResponse, Error> {
-        unsupported()
-    }
     async fn status(&self, _: pb::MetadataStatusRequest) -> Result<pb::MetadataStatusResponse, Error> {
         self.check_leader()?;
         let map = Some(convert::map_to_proto(&self.maps.borrow()));
@@ -114,84 +104,6 @@ impl Metadata for FakeMember {
     }
     async fn init(&self, _: pb::InitRequest) -> Result<pb::InitResponse, Error> {
         Ok(pb::InitResponse { cluster_id: self.leader.unwrap_or("first").to_owned() })
-    }
-    async fn change_member(&self, _: pb::ChangeMemberRequest) -> Result<pb::ChangeMemberResponse, Error> {
-        unsupported()
-    }
-    async fn drain(&self, _: pb::DrainRequest) -> Result<pb::DrainResponse, Error> {
-        unsupported()
-    }
-    async fn gone(&self, _: pb::GoneRequest) -> Result<pb::GoneResponse, Error> {
-        unsupported()
-    }
-    async fn set_replication(
-        &self,
-        _: pb::SetReplicationRequest,
-    ) -> Result<pb::SetReplicationResponse, Error> {
-        unsupported()
-    }
-    async fn set_limits(&self, _: pb::SetLimitsRequest) -> Result<pb::SetLimitsResponse, Error> {
-        unsupported()
-    }
-    async fn delete_tenant(&self, _: pb::DeleteTenantRequest) -> Result<pb::DeleteTenantResponse, Error> {
-        unsupported()
-    }
-    async fn set_write_rules(&self, _: pb::SetWriteRulesRequest) -> Result<pb::SetWriteRulesResponse, Error> {
-        unsupported()
-    }
-    async fn set_credential(&self, _: pb::SetCredentialRequest) -> Result<pb::SetCredentialResponse, Error> {
-        unsupported()
-    }
-    async fn rule_groups(&self, _: pb::RuleGroupsRequest) -> Result<pb::RuleGroupsResponse, Error> {
-        unsupported()
-    }
-    async fn set_rule_group(&self, _: pb::SetRuleGroupRequest) -> Result<pb::SetRuleGroupResponse, Error> {
-        unsupported()
-    }
-    async fn lease_rules(&self, _: pb::LeaseRulesRequest) -> Result<pb::LeaseRulesResponse, Error> {
-        unsupported()
-    }
-    async fn lease_scraper(&self, _: pb::LeaseScraperRequest) -> Result<pb::LeaseScraperResponse, Error> {
-        unsupported()
-    }
-    async fn read_records(&self, _: pb::ReadRecordsRequest) -> Result<pb::RecordChanges, Error> {
-        unsupported()
-    }
-    async fn commit_records(&self, _: pb::CommitRecordsRequest) -> Result<pb::CommitRecordsResponse, Error> {
-        unsupported()
-    }
-    async fn commit_spread_streams(
-        &self,
-        _: pb::CommitRecordsRequest,
-    ) -> Result<pb::CommitRecordsResponse, Error> {
-        unsupported()
-    }
-    async fn report_health(&self, _: pb::HealthReport) -> Result<pb::HealthResponse, Error> {
-        unsupported()
-    }
-    async fn demote(&self, _: pb::DemoteRequest) -> Result<pb::DemoteResponse, Error> {
-        unsupported()
-    }
-    async fn list_record_tenants(
-        &self,
-        _: pb::ListRecordTenantsRequest,
-    ) -> Result<pb::ListRecordTenantsResponse, Error> {
-        unsupported()
-    }
-    async fn import_records(&self, _: pb::ImportRecordsRequest) -> Result<pb::ImportRecordsResponse, Error> {
-        unsupported()
-    }
-    async fn set_restoring(&self, _: pb::SetRestoringRequest) -> Result<pb::SetRestoringResponse, Error> {
-        unsupported()
-    }
-    async fn finalize_upgrade(
-        &self,
-        _: pb::FinalizeUpgradeRequest,
-    ) -> Result<pb::FinalizeUpgradeResponse, Error> {
-        unsupported()
-    }
-    async fn raft(&self, _: pb::RaftRequest) -> Result<pb::RaftResponse, Error> {
-        unsupported()
     }
     async fn watch(&self, _: pb::WatchRequest) -> Result<ResponseStream<pb::ShardMap>, Error> {
         let maps = self.maps.subscribe();
@@ -215,30 +127,14 @@ impl Metadata for FakeMember {
     }
 }
 
-/// A data node that fails every call with its name as the error message.
+/// A data node that fails a flush with its name as the error message.
 struct FakeDataNode(String);
 
-macro_rules! impl_failing_data_node {
-    ($($method:ident($request:ty) -> $response:ty;)*) => {
-        #[async_trait::async_trait]
-        impl DataNode for FakeDataNode {
-            $(async fn $method(&self, _: $request) -> Result<$response, Error> {
-                Err(Error::new(ErrorKind::Invalid, self.0.clone()))
-            })*
-        }
-    };
-}
-impl_failing_data_node! {
-    write(dn::WriteRequest) -> dn::WriteResponse;
-    delete(dn::DeleteRequest) -> dn::WriteResponse;
-    replicate(dn::ReplicateRequest) -> dn::ReplicateResponse;
-    beacon(dn::BeaconRequest) -> dn::BeaconResponse;
-    install_snapshot(ResponseStream<dn::SnapshotChunk>) -> dn::SnapshotResponse;
-    backup(dn::BackupRequest) -> ResponseStream<dn::SnapshotChunk>;
-    restore(ResponseStream<dn::SnapshotChunk>) -> dn::SnapshotResponse;
-    execute(dn::ExecuteRequest) -> ResponseStream<dn::ExecuteChunk>;
-    flush(dn::FlushRequest) -> dn::FlushResponse;
-    status(dn::NodeStatusRequest) -> dn::NodeStatusResponse;
+#[async_trait::async_trait]
+impl DataNode for FakeDataNode {
+    async fn flush(&self, _: dn::FlushRequest) -> Result<dn::FlushResponse, Error> {
+        Err(Error::new(ErrorKind::Invalid, self.0.clone()))
+    }
 }
 
 struct FakeDialer(HashMap<&'static str, Arc<FakeMember>>);
