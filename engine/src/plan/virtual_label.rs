@@ -148,7 +148,7 @@ pub fn rewrite_fragment(source: &LabeledSource, body: FragmentBody) -> Result<Op
         B::LogSeries(query) => logs::rewrite_series(source, query)?,
         B::LogStreams(query) => logs::rewrite_streams(source, query),
         B::TraceById(_) if label.is_span_attribute => labeled(body, Labeling::LabelSets),
-        B::TraceSearch(query) if label.is_span_attribute => spans::rewrite_legacy_search(source, query),
+        B::TraceSearch(query) if label.is_span_attribute => spans::rewrite_condition_search(source, query),
         B::Traceql(query) if label.is_span_attribute => spans::rewrite_search(source, query)?,
         B::TraceqlSeries(query) if label.is_span_attribute => spans::rewrite_series(source, query)?,
         B::TraceqlValues(query) if label.is_span_attribute => spans::rewrite_values(source, query)?,

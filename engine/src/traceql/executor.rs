@@ -56,8 +56,8 @@ pub struct PartialList<T> {
 pub enum TraceSearchRequest {
     /// A search with a TraceQL query.
     Traceql(TraceqlSearch),
-    /// A search with the parameters of the APIs that predate TraceQL.
-    Legacy(SearchQuery),
+    /// A search by conditions, as in Jaeger's API and Tempo's `tags`.
+    Conditions(SearchQuery),
 }
 
 impl TraceSearchRequest {
@@ -66,7 +66,7 @@ impl TraceSearchRequest {
     pub async fn run(self, executor: &TraceQueryExecutor<'_>) -> Result<PartialList<TraceSummary>, Error> {
         match self {
             Self::Traceql(query) => executor.search_traceql(query).await,
-            Self::Legacy(query) => executor.search(query).await,
+            Self::Conditions(query) => executor.search(query).await,
         }
     }
 

@@ -30,8 +30,8 @@ impl IncrementalSearch {
     pub fn new(search: TraceSearchRequest, now_ns: u64) -> Self {
         let (starts, remaining) = match &search {
             TraceSearchRequest::Traceql(query) => (step_starts(query, now_ns), query.limit),
-            // A legacy search counts only the spans within its own range, so it cannot be split.
-            TraceSearchRequest::Legacy(query) => (vec![query.start_ns], query.limit),
+            // A search by conditions counts only the spans within its own range, so it cannot be split.
+            TraceSearchRequest::Conditions(query) => (vec![query.start_ns], query.limit),
         };
         Self { search, starts, completed_steps: 0, deferred: vec![], remaining: remaining as usize }
     }
@@ -168,11 +168,11 @@ mod tests {
     }
 
     #[test]
-    fn short_and_legacy_searches_have_one_step() {
+    fn short_searches_and_searches_by_conditions_have_one_step() {
         let count = |search| IncrementalSearch::new(search, 1000 * HOUR).progress().1;
         assert_eq!(count(TraceSearchRequest::Traceql(search(998 * HOUR, 0, 9))), 1);
         assert_eq!(count(TraceSearchRequest::Traceql(search(1000 * HOUR - 168 * HOUR, 0, 9))), 5);
-        let legacy = SearchQuery {
+        let by_conditions = SearchQuery {
             conditions: vec![],
             start_ns: 1,
             end_ns: 0,
@@ -182,6 +182,6 @@ mod tests {
             spans_per_trace: 1,
             ids_only: false,
         };
-        assert_eq!(count(TraceSearchRequest::Legacy(legacy)), 1);
+        assert_eq!(count(TraceSearchRequest::Conditions(by_conditions)), 1);
     }
 }

@@ -59,7 +59,7 @@ fn is_union_of_filters(spans: &Spans) -> bool {
     }
 }
 
-pub(super) fn rewrite_legacy_search(
+pub(super) fn rewrite_condition_search(
     source: &LabeledSource,
     mut query: SearchQuery,
 ) -> Option<SourceFragment> {

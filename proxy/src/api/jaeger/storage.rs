@@ -110,7 +110,7 @@ fn parse_search(request: pb::FindRequest) -> Result<TraceSearchRequest, Error> {
     let limit = resolve_limit("search_depth", u64::try_from(query.search_depth).unwrap_or(0))?;
     match &query.filter {
         Some(filter) => build_filter_search(filter, &criteria, range, limit),
-        None => Ok(TraceSearchRequest::Legacy(build_search_query(criteria.into_conditions()?, range, limit))),
+        None => Ok(TraceSearchRequest::Conditions(build_search_query(criteria.into_conditions()?, range, limit))),
     }
 }
 
@@ -421,7 +421,7 @@ mod tests {
 
     fn expect_conditions_query(search: TraceSearchRequest) -> SearchQuery {
         match search {
-            TraceSearchRequest::Legacy(query) => query,
+            TraceSearchRequest::Conditions(query) => query,
             TraceSearchRequest::Traceql(query) => panic!("{query:?}"),
         }
     }

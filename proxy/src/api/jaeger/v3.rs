@@ -259,7 +259,7 @@ pub(super) fn parse_search(context: &RequestContext) -> Result<TraceSearchReques
     let limit = resolve_limit("query.searchDepth", depth)?;
     let filter = match params.get("query.filter") {
         "" => {
-            return Ok(TraceSearchRequest::Legacy(build_search_query(
+            return Ok(TraceSearchRequest::Conditions(build_search_query(
                 criteria.into_conditions()?,
                 range,
                 limit,
@@ -305,7 +305,7 @@ mod tests {
             warnings: Default::default(),
         };
         match parse_search(&context)? {
-            TraceSearchRequest::Legacy(query) => Ok(query),
+            TraceSearchRequest::Conditions(query) => Ok(query),
             TraceSearchRequest::Traceql(query) => panic!("{query:?}"),
         }
     }

@@ -100,7 +100,7 @@ pub(super) fn parse_search(context: &RequestContext) -> Result<TraceSearchReques
     }
 
     let ((start_ns, end_ns), (limit, spans_per_trace)) = (parse_time_range(context)?, parse_limits(context)?);
-    Ok(TraceSearchRequest::Legacy(SearchQuery {
+    Ok(TraceSearchRequest::Conditions(SearchQuery {
         conditions: parse_legacy_tags(params.get("tags"))?,
         start_ns,
         end_ns,
@@ -148,13 +148,13 @@ mod tests {
         };
         let expected = parse_span_stages(r#"{ name = "a" } | { traceDuration >= 100ms }"#).unwrap();
         assert_eq!(parse_span_stages(&slow.query).unwrap(), expected);
-        let TraceSearchRequest::Legacy(legacy) =
+        let TraceSearchRequest::Conditions(tags) =
             parse("tags=service.name%3Dshop%20name%3Da&minDuration=100ms&maxDuration=1s").unwrap()
         else {
-            panic!("expected a legacy search");
+            panic!("expected a search by conditions");
         };
-        assert_eq!((legacy.conditions.len(), legacy.limit, legacy.spans_per_trace), (2, 20, 3));
-        assert_eq!((legacy.min_trace_ns, legacy.max_trace_ns), (100_000_000, 1_000_000_000));
+        assert_eq!((tags.conditions.len(), tags.limit, tags.spans_per_trace), (2, 20, 3));
+        assert_eq!((tags.min_trace_ns, tags.max_trace_ns), (100_000_000, 1_000_000_000));
         for invalid in [
             "limit=x",
             "limit=10001",
