@@ -11,7 +11,7 @@ use tricord_model::{
     Batch, BatchView, Epoch, Labels, LabelsView, LogsChunk, NodeId, SampleValue, SeriesBatch, ShardId,
 };
 use tricord_profile::ProfileChunk;
-use tricord_routing::{FORMAT_LEVEL, NodeInfo, NodeRole, ShardConfig, ShardMap};
+use tricord_routing::{FORMAT_LEVEL, NodeInfo, ShardConfig, ShardMap};
 use tricord_runtime::{MemoryBudget, TokenBuckets, TokenRate};
 use tricord_wire::proto::datanode as pb;
 use tricord_wire::{DataNode, Error as WireError, ErrorKind};
@@ -222,17 +222,7 @@ pub(crate) fn shard_map(version: u64, shards: u32, primaries: &[u64]) -> ShardMa
             joining: Vec::new(),
         }
     };
-    let node = |id: &u64| NodeInfo {
-        id: NodeId(*id),
-        role: NodeRole::Querier,
-        rpc: String::new(),
-        http: String::new(),
-        zone: String::new(),
-        version: String::new(),
-        alive: true,
-        draining: false,
-        demotion: None,
-    };
+    let node = |id: &u64| NodeInfo::querier(NodeId(*id), "");
     ShardMap {
         version,
         cluster_id: "test".to_owned(),

@@ -110,7 +110,7 @@ fn count_coverage(
 
 #[cfg(test)]
 mod tests {
-    use tricord_routing::{NodeInfo, NodeRole, ShardConfig};
+    use tricord_routing::{NodeInfo, ShardConfig};
 
     use super::*;
 
@@ -123,15 +123,9 @@ mod tests {
             joining: vec![],
         });
         let nodes = (1..=3).map(|id| NodeInfo {
-            id: NodeId(id),
-            role: NodeRole::Querier,
-            rpc: String::new(),
-            http: String::new(),
             zone: if id == 1 { "a" } else { "b" }.to_owned(),
-            version: String::new(),
             alive: !dead.contains(&id),
-            draining: false,
-            demotion: None,
+            ..NodeInfo::querier(NodeId(id), "")
         });
         ShardMap { version: 1, shards: shards.collect(), nodes: nodes.collect(), ..ShardMap::default() }
     }

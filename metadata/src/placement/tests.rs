@@ -2,7 +2,7 @@
 
 use proptest::prelude::*;
 use tricord_model::Epoch;
-use tricord_routing::{NodeInfo, NodeRole};
+use tricord_routing::NodeInfo;
 
 use super::*;
 use crate::state::{BootstrapParams, CommandReply, MetadataCommand};
@@ -26,17 +26,7 @@ pub(crate) fn cluster(shards: u32, replicas: u32, min_insync: u32, zones: &[&str
 }
 
 fn join(state: &mut ClusterState, zone: &str) {
-    let info = NodeInfo {
-        id: NodeId(0),
-        role: NodeRole::Querier,
-        rpc: String::new(),
-        http: String::new(),
-        zone: zone.to_owned(),
-        version: String::new(),
-        alive: true,
-        draining: false,
-        demotion: None,
-    };
+    let info = NodeInfo { zone: zone.to_owned(), ..NodeInfo::querier(NodeId(0), "") };
     state.apply(MetadataCommand::Register { token: format!("t{}", state.next_node), info });
 }
 

@@ -147,7 +147,6 @@ impl ClusterState {
 #[cfg(test)]
 mod tests {
     use tricord_model::ShardId;
-    use tricord_routing::NodeRole;
 
     use super::*;
     use crate::state::MetadataCommand;
@@ -177,17 +176,7 @@ mod tests {
 
     #[test]
     fn recovery_keeps_one_end_of_an_interrupted_move() {
-        let node = |id: u64, draining: bool| NodeInfo {
-            id: NodeId(id),
-            role: NodeRole::Querier,
-            rpc: String::new(),
-            http: String::new(),
-            zone: String::new(),
-            version: String::new(),
-            alive: true,
-            draining,
-            demotion: None,
-        };
+        let node = |id: u64, draining: bool| NodeInfo { draining, ..NodeInfo::querier(NodeId(id), "") };
         let targets = |drained: u64| {
             let shard = ShardConfig {
                 shard: ShardId(0),

@@ -18,17 +18,7 @@ fn bootstrap() -> BootstrapParams {
 }
 
 fn node(id: u64) -> NodeInfo {
-    NodeInfo {
-        id: NodeId(id),
-        role: NodeRole::Querier,
-        rpc: format!("n{id}:1"),
-        http: String::new(),
-        zone: String::new(),
-        version: String::new(),
-        alive: false,
-        draining: false,
-        demotion: None,
-    }
+    NodeInfo { alive: false, ..NodeInfo::querier(NodeId(id), &format!("n{id}:1")) }
 }
 
 fn nodes(ids: &[u64]) -> Vec<NodeId> {

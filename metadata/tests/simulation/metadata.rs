@@ -13,7 +13,7 @@ use tricord_metadata::state::{
 };
 use tricord_model::{Epoch, NodeId, ShardId};
 use tricord_replication::{ProposalOutcome, ReplicaConfig};
-use tricord_routing::{NodeInfo, NodeRole, ShardConfig};
+use tricord_routing::{NodeInfo, ShardConfig};
 
 use crate::mutation::ProtocolMutation;
 use crate::network::{SimMessage, SimShardMap};
@@ -79,17 +79,7 @@ impl SimMetadata {
 
     /// Registers a new node, or a node that was removed while it was down.
     pub(crate) fn register(&mut self, now_ms: u64, existing_id: Option<NodeId>) -> Option<NodeId> {
-        let info = NodeInfo {
-            id: existing_id.unwrap_or(NodeId(0)),
-            role: NodeRole::Querier,
-            rpc: "node:1".to_owned(),
-            http: String::new(),
-            zone: String::new(),
-            version: String::new(),
-            alive: true,
-            draining: false,
-            demotion: None,
-        };
+        let info = NodeInfo::querier(existing_id.unwrap_or(NodeId(0)), "node:1");
         let token = existing_id.map_or(self.state.next_node, |id| id.0).to_string();
         let CommandReply::Node(id) = self.state.apply(MetadataCommand::Register { token, info }) else {
             return None;

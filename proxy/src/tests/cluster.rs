@@ -30,7 +30,7 @@ use tricord_promql::eval::{
 };
 use tricord_promql::parser::{ParserOptions, parse};
 use tricord_promql::storage::{SelectRequest, Storage, StorageError};
-use tricord_routing::{NodeInfo, NodeRole, ShardConfig, ShardMap, series_shard};
+use tricord_routing::{NodeInfo, ShardConfig, ShardMap, series_shard};
 use tricord_runtime::MemoryBudget;
 use tricord_wire::proto::datanode as pb;
 use tricord_wire::{DataNode, Error as WireError, ErrorKind, ResponseStream};
@@ -371,17 +371,7 @@ impl FakeCluster {
             let primary = in_sync.first().copied();
             ShardConfig { shard: ShardId(shard), epoch: Epoch(1), primary, in_sync, joining: vec![] }
         });
-        let infos = (1..=nodes).map(|id| NodeInfo {
-            id: NodeId(id),
-            role: NodeRole::Querier,
-            rpc: format!("127.0.0.1:{id}"),
-            http: String::new(),
-            zone: String::new(),
-            version: String::new(),
-            alive: true,
-            draining: false,
-            demotion: None,
-        });
+        let infos = (1..=nodes).map(|id| NodeInfo::querier(NodeId(id), &format!("127.0.0.1:{id}")));
         let map = ShardMap {
             version: 1,
             cluster_id: "test".to_owned(),

@@ -24,7 +24,7 @@ use tricord_model::{
     Batch, ByteSize, Epoch, HumanDuration, Labels, NodeId, Sample, SampleValue, SeriesBatch, ShardId,
     SpanRecord, Tenant,
 };
-use tricord_routing::{NodeInfo, NodeRole, ShardConfig, ShardMap};
+use tricord_routing::{NodeInfo, ShardConfig, ShardMap};
 use tricord_runtime::{MemoryBudget, Metrics, Shutdown};
 use tricord_wire::proto::datanode as pb;
 use tricord_wire::proto::metadata::ShardMap as EncodedMap;
@@ -48,17 +48,7 @@ fn address(node: u64) -> NodeAddress {
 /// Builds a map in which all shards have the same replicas. The first node of `in_sync` is the primary.
 fn shard_map(epoch: u64, in_sync: &[u64], joining: &[u64], replicas: u32, min_insync: u32) -> ShardMap {
     let ids = |nodes: &[u64]| nodes.iter().copied().map(NodeId).collect::<Vec<_>>();
-    let node_info = |id: u64| NodeInfo {
-        id: NodeId(id),
-        role: NodeRole::Querier,
-        rpc: address(id).rpc,
-        http: String::new(),
-        zone: String::new(),
-        version: String::new(),
-        alive: true,
-        draining: false,
-        demotion: None,
-    };
+    let node_info = |id: u64| NodeInfo::querier(NodeId(id), &address(id).rpc);
     let shard_config = |shard| ShardConfig {
         shard: ShardId(shard),
         epoch: Epoch(epoch),

@@ -243,17 +243,7 @@ mod tests {
         view_epoch: u64,
         in_sync: &[u64],
     ) -> (u64, NodeReport) {
-        let info = |id| NodeInfo {
-            id: NodeId(id),
-            role: NodeRole::Querier,
-            rpc: format!("q{id}:1"),
-            http: String::new(),
-            zone: String::new(),
-            version: String::new(),
-            alive: true,
-            draining: false,
-            demotion: None,
-        };
+        let info = |id| NodeInfo::querier(NodeId(id), &format!("q{id}:1"));
         let replica = pb::ReplicaStatus {
             epoch,
             view_epoch,

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use futures::StreamExt;
 use tricord_model::{Epoch, ShardId};
-use tricord_routing::{NodeInfo, NodeRole, PREVIOUS_FORMAT_LEVEL, ShardConfig};
+use tricord_routing::{NodeInfo, PREVIOUS_FORMAT_LEVEL, ShardConfig};
 use tricord_wire::{ResponseStream, proto::datanode as dn};
 
 use super::*;
@@ -15,17 +15,7 @@ mod primaries;
 const TIMEOUT: Duration = Duration::from_secs(20);
 
 fn node(id: u64, rpc: &str) -> NodeInfo {
-    NodeInfo {
-        id: NodeId(id),
-        role: NodeRole::Querier,
-        rpc: rpc.to_owned(),
-        http: String::new(),
-        zone: String::new(),
-        version: String::new(),
-        alive: true,
-        draining: false,
-        demotion: None,
-    }
+    NodeInfo::querier(NodeId(id), rpc)
 }
 
 fn map(version: u64) -> ShardMap {
