@@ -96,90 +96,45 @@ impl UnregisteredNode {
     }
 }
 
-#[deny(clippy::missing_trait_methods)]
-#[async_trait::async_trait]
-impl DataNode for GateState {
-    async fn write(&self, request: pb::WriteRequest) -> Result<pb::WriteResponse, Error> {
-        self.node()?.write(request).await
-    }
+/// Implements the gate's service. The listed calls are forwarded to the node, and fail until the gate is opened.
+macro_rules! forward_calls {
+    ($($method:ident($request:ty) -> $response:ty;)*) => {
+        #[deny(clippy::missing_trait_methods)]
+        #[async_trait::async_trait]
+        impl DataNode for GateState {
+            $(async fn $method(&self, request: $request) -> Result<$response, Error> {
+                self.node()?.$method(request).await
+            })*
 
-    async fn delete(&self, request: pb::DeleteRequest) -> Result<pb::WriteResponse, Error> {
-        self.node()?.delete(request).await
-    }
+            async fn read_mirror(&self, request: pb::ReadMirrorRequest) -> Result<pb::ReadMirrorResponse, Error> {
+                let dir = self.unregistered.get().ok_or_else(starting_error)?.dir.clone();
+                tricord_runtime::blocking(move || store_mirror::read(&dir, request.id)).await
+            }
 
-    async fn take_rate(&self, request: pb::TakeRateRequest) -> Result<pb::TakeRateResponse, Error> {
-        self.node()?.take_rate(request).await
-    }
-
-    async fn claim_samples(
-        &self,
-        request: pb::ClaimSamplesRequest,
-    ) -> Result<pb::ClaimSamplesResponse, Error> {
-        self.node()?.claim_samples(request).await
-    }
-
-    async fn sync_elections(
-        &self,
-        request: pb::SyncElectionsRequest,
-    ) -> Result<pb::SyncElectionsResponse, Error> {
-        self.node()?.sync_elections(request).await
-    }
-
-    async fn sync_agents(&self, request: pb::SyncAgentsRequest) -> Result<pb::SyncAgentsResponse, Error> {
-        self.node()?.sync_agents(request).await
-    }
-
-    async fn replicate(&self, request: pb::ReplicateRequest) -> Result<pb::ReplicateResponse, Error> {
-        self.node()?.replicate(request).await
-    }
-
-    async fn beacon(&self, request: pb::BeaconRequest) -> Result<pb::BeaconResponse, Error> {
-        self.node()?.beacon(request).await
-    }
-
-    async fn probe(&self, request: pb::ProbeRequest) -> Result<pb::ProbeResponse, Error> {
-        self.node()?.probe(request).await
-    }
-
-    async fn checksum(&self, request: pb::ChecksumRequest) -> Result<pb::ChecksumResponse, Error> {
-        self.node()?.checksum(request).await
-    }
-
-    async fn install_snapshot(
-        &self,
-        chunks: ResponseStream<pb::SnapshotChunk>,
-    ) -> Result<pb::SnapshotResponse, Error> {
-        self.node()?.install_snapshot(chunks).await
-    }
-
-    async fn backup(&self, request: pb::BackupRequest) -> Result<ResponseStream<pb::SnapshotChunk>, Error> {
-        self.node()?.backup(request).await
-    }
-
-    async fn restore(
-        &self,
-        chunks: ResponseStream<pb::SnapshotChunk>,
-    ) -> Result<pb::SnapshotResponse, Error> {
-        self.node()?.restore(chunks).await
-    }
-
-    async fn execute(&self, request: pb::ExecuteRequest) -> Result<ResponseStream<pb::ExecuteChunk>, Error> {
-        self.node()?.execute(request).await
-    }
-
-    async fn flush(&self, request: pb::FlushRequest) -> Result<pb::FlushResponse, Error> {
-        self.node()?.flush(request).await
-    }
-
-    async fn read_mirror(&self, request: pb::ReadMirrorRequest) -> Result<pb::ReadMirrorResponse, Error> {
-        let dir = self.unregistered.get().ok_or_else(starting_error)?.dir.clone();
-        tricord_runtime::blocking(move || store_mirror::read(&dir, request.id)).await
-    }
-
-    async fn status(&self, request: pb::NodeStatusRequest) -> Result<pb::NodeStatusResponse, Error> {
-        match (self.node.get(), self.unregistered.get()) {
-            (None, Some(unregistered)) => unregistered.status(&request),
-            _ => self.node()?.status(request).await,
+            async fn status(&self, request: pb::NodeStatusRequest) -> Result<pb::NodeStatusResponse, Error> {
+                match (self.node.get(), self.unregistered.get()) {
+                    (None, Some(unregistered)) => unregistered.status(&request),
+                    _ => self.node()?.status(request).await,
+                }
+            }
         }
-    }
+    };
+}
+
+forward_calls! {
+    write(pb::WriteRequest) -> pb::WriteResponse;
+    delete(pb::DeleteRequest) -> pb::WriteResponse;
+    take_rate(pb::TakeRateRequest) -> pb::TakeRateResponse;
+    claim_samples(pb::ClaimSamplesRequest) -> pb::ClaimSamplesResponse;
+    sync_elections(pb::SyncElectionsRequest) -> pb::SyncElectionsResponse;
+    sync_agents(pb::SyncAgentsRequest) -> pb::SyncAgentsResponse;
+    replicate(pb::ReplicateRequest) -> pb::ReplicateResponse;
+    beacon(pb::BeaconRequest) -> pb::BeaconResponse;
+    probe(pb::ProbeRequest) -> pb::ProbeResponse;
+    checksum(pb::ChecksumRequest) -> pb::ChecksumResponse;
+    install_snapshot(ResponseStream<pb::SnapshotChunk>) -> pb::SnapshotResponse;
+    backup(pb::BackupRequest) -> ResponseStream<pb::SnapshotChunk>;
+    restore(ResponseStream<pb::SnapshotChunk>) -> pb::SnapshotResponse;
+    execute(pb::ExecuteRequest) -> ResponseStream<pb::ExecuteChunk>;
+    flush(pb::FlushRequest) -> pb::FlushResponse;
 }
