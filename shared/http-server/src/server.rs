@@ -23,13 +23,14 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
+use tokio_util::io::InspectReader;
 use tricord_auth::{Authenticator, PeerRoles};
 use tricord_runtime::{LogLimiter, Shutdown};
 
 use crate::error::Error;
 use crate::request_line::RequestLineFilter;
 use crate::write_timeout::WriteTimeoutStream;
-use idle_timeout::{IdleTracker, TimeoutKind, TrackedSocket};
+use idle_timeout::{IdleTracker, TimeoutKind};
 use repoll::repoll_on_wake;
 pub use service::panic_message;
 use service::{ConnectionService, RouterProvider, fixed_routes};
@@ -286,7 +287,9 @@ impl ListenerState {
     {
         let Self { service, builder, connection_slots, limits, shutdown } = self;
         let tracker = IdleTracker::new(on_tls_handshake);
-        let socket = TokioIo::new(RequestLineFilter::new(TrackedSocket { stream, tracker: tracker.clone() }));
+        let read_tracker = tracker.clone();
+        let stream = InspectReader::new(stream, move |bytes: &[u8]| read_tracker.record_read(bytes));
+        let socket = TokioIo::new(RequestLineFilter::new(stream));
         let connection = builder
             .serve_connection_with_upgrades(socket, tracker.wrap_service(service, limits.body_timeout));
         tokio::pin!(connection);

@@ -6,7 +6,6 @@
 //! and has a maximum connection age.
 
 use std::convert::Infallible;
-use std::io;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
@@ -17,7 +16,6 @@ use axum::http::{Request, Response};
 use hyper::body::{Frame, Incoming, SizeHint};
 use hyper::service::{Service as HttpService, service_fn};
 use parking_lot::Mutex;
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::Instant;
 use tricord_runtime::Backoff;
 
@@ -111,7 +109,8 @@ impl IdleTracker {
         ActiveRequestGuard(self.clone())
     }
 
-    fn record_read(&self, bytes: &[u8]) {
+    /// Advances the phase for the bytes that one read of the socket returned.
+    pub(super) fn record_read(&self, bytes: &[u8]) {
         let Some(first) = bytes.first() else { return };
         let mut state = self.0.lock();
         if let Some(callback) = state.on_tls_handshake.take()
@@ -218,55 +217,6 @@ impl HttpBody for TrackedBody {
 
     fn size_hint(&self) -> SizeHint {
         self.body.size_hint()
-    }
-}
-
-/// A socket that reports received bytes to its [`IdleTracker`].
-pub(super) struct TrackedSocket<S> {
-    pub(super) stream: S,
-    pub(super) tracker: IdleTracker,
-}
-
-impl<S: AsyncRead + Unpin> AsyncRead for TrackedSocket<S> {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        let start = buffer.filled().len();
-        let result = Pin::new(&mut self.stream).poll_read(context, buffer);
-        self.tracker.record_read(&buffer.filled()[start..]);
-        result
-    }
-}
-
-impl<S: AsyncWrite + Unpin> AsyncWrite for TrackedSocket<S> {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write(context, bytes)
-    }
-
-    fn poll_write_vectored(
-        mut self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        slices: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut self.stream).poll_write_vectored(context, slices)
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        self.stream.is_write_vectored()
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_flush(context)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(context)
     }
 }
 
