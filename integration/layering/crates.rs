@@ -39,7 +39,7 @@ const SHARED_CRATES: &[(&str, &[&str])] = &[
     ("discovery", &["file-io", "http-client", "model", "relabel", "runtime", "yaml"]),
     ("operator", &["discovery", "model", "runtime", "yaml"]),
     ("metadata-client", &["file-io", "model", "routing", "wire", "cluster-status", "runtime", "auth"]),
-    ("testkit", &["model", "otlp", "platform"]),
+    ("testkit", &["model", "otlp", "platform", "remote-write"]),
 ];
 
 /// The query and analysis crates, which belong to no role, each with its permitted dependencies.

@@ -122,7 +122,7 @@ impl PeerConnector {
         connector.set_nodelay(true);
         connector.set_connect_timeout(Some(CONNECT_TIMEOUT));
         let stream = connector.oneshot(uri).await.map_err(io::Error::other)?;
-        Ok(PeerStream::Plain(stream.into_inner()))
+        Ok(PeerStream::Right(stream.into_inner()))
     }
 }
 

@@ -2,9 +2,7 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
 use rustls::client::WebPkiServerVerifier;
@@ -13,11 +11,11 @@ use rustls::crypto::CryptoProvider;
 use rustls::pki_types::{ServerName, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::{ClientConfig, RootCertStore};
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpStream, lookup_host};
 use tokio::time::timeout;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
+use tokio_util::either::Either;
 
 use super::certificates::subject_alt_names;
 use super::{Certificate, PrivateKey};
@@ -66,14 +64,8 @@ impl std::fmt::Debug for PeerTls {
     }
 }
 
-/// A connection to another cluster member.
-#[derive(Debug)]
-pub enum PeerStream {
-    /// An encrypted connection to an authenticated peer.
-    Tls(Box<TlsStream<TcpStream>>),
-    /// An unencrypted and unauthenticated connection.
-    Plain(TcpStream),
-}
+/// A connection to another cluster member: either encrypted and authenticated, or plaintext.
+pub type PeerStream = Either<Box<TlsStream<TcpStream>>, TcpStream>;
 
 impl PeerTls {
     pub(super) fn new(
@@ -157,7 +149,7 @@ impl PeerTls {
         };
         let name = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
         match self.connector.connect(name, open().await?).await {
-            Ok(stream) => Ok(PeerStream::Tls(Box::new(stream))),
+            Ok(stream) => Ok(PeerStream::Left(Box::new(stream))),
             Err(error) if self.is_optional => {
                 if !is_plaintext_peer(&error) {
                     tracing::warn!(
@@ -166,7 +158,7 @@ impl PeerTls {
                          this before setting client_auth_type to RequireAndVerifyClientCert"
                     );
                 }
-                Ok(PeerStream::Plain(open().await?))
+                Ok(PeerStream::Right(open().await?))
             }
             Err(error) => {
                 tracing::warn!(
@@ -186,58 +178,4 @@ impl PeerTls {
 fn is_plaintext_peer(error: &io::Error) -> bool {
     let tls = error.get_ref().and_then(|error| error.downcast_ref::<rustls::Error>());
     tls.is_none_or(|error| matches!(error, rustls::Error::InvalidMessage(_)))
-}
-
-impl AsyncRead for PeerStream {
-    fn poll_read(
-        self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        match self.get_mut() {
-            Self::Tls(stream) => Pin::new(stream).poll_read(context, buffer),
-            Self::Plain(stream) => Pin::new(stream).poll_read(context, buffer),
-        }
-    }
-}
-
-impl AsyncWrite for PeerStream {
-    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        match self.get_mut() {
-            Self::Tls(stream) => Pin::new(stream).poll_write(context, bytes),
-            Self::Plain(stream) => Pin::new(stream).poll_write(context, bytes),
-        }
-    }
-
-    fn poll_write_vectored(
-        self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        slices: &[io::IoSlice<'_>],
-    ) -> Poll<io::Result<usize>> {
-        match self.get_mut() {
-            Self::Tls(stream) => Pin::new(stream).poll_write_vectored(context, slices),
-            Self::Plain(stream) => Pin::new(stream).poll_write_vectored(context, slices),
-        }
-    }
-
-    fn is_write_vectored(&self) -> bool {
-        match self {
-            Self::Tls(stream) => stream.is_write_vectored(),
-            Self::Plain(stream) => stream.is_write_vectored(),
-        }
-    }
-
-    fn poll_flush(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match self.get_mut() {
-            Self::Tls(stream) => Pin::new(stream).poll_flush(context),
-            Self::Plain(stream) => Pin::new(stream).poll_flush(context),
-        }
-    }
-
-    fn poll_shutdown(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match self.get_mut() {
-            Self::Tls(stream) => Pin::new(stream).poll_shutdown(context),
-            Self::Plain(stream) => Pin::new(stream).poll_shutdown(context),
-        }
-    }
 }
