@@ -7,12 +7,11 @@ use clap::{Args, Subcommand};
 use tricord_api::client::parse_parameter;
 use tricord_api::routes::correlation;
 use tricord_api::types::changes::{Change, ChangesParams, NewChangeParams};
-use tricord_api::types::correlation::ServiceParams;
 use tricord_api::types::verdict::{ComparisonMethod, DeploymentVerdict, VerdictParams, VerdictReport};
 use tricord_model::format_timestamp;
 
 use crate::ServerConfig;
-use crate::client::ReportOptions;
+use crate::client::{ReportOptions, ServiceScope};
 use crate::investigate::report::{format_command, format_period, format_service};
 use crate::table::{self, escape_control_chars, variant_name};
 
@@ -49,12 +48,8 @@ enum ChangesCommand {
 // Not a doc comment: that would become the help of the commands.
 #[derive(Debug, Args)]
 struct SharedOptions {
-    /// Namespace of the service (service.namespace)
-    #[arg(long)]
-    namespace: Option<String>,
-    /// Environment of the service (deployment.environment.name)
-    #[arg(long)]
-    environment: Option<String>,
+    #[command(flatten)]
+    scope: ServiceScope,
     #[command(flatten)]
     report: ReportOptions,
 }
@@ -120,16 +115,6 @@ struct VerdictArguments {
     options: SharedOptions,
 }
 
-impl SharedOptions {
-    fn service(&self, name: &str) -> ServiceParams {
-        ServiceParams {
-            name: name.to_owned(),
-            namespace: self.namespace.clone().unwrap_or_default(),
-            environment: self.environment.clone().unwrap_or_default(),
-        }
-    }
-}
-
 /// Runs the subcommand. The default is `list`.
 pub async fn run(arguments: &ChangesArguments, overrides: &dyn ServerConfig) -> Result<ExitCode> {
     match &arguments.command {
@@ -144,7 +129,7 @@ pub async fn run(arguments: &ChangesArguments, overrides: &dyn ServerConfig) -> 
 async fn list(arguments: &ListArguments, overrides: &dyn ServerConfig) -> Result<()> {
     let ListArguments { service, kind, start, end, limit, options } = arguments;
     let params = ChangesParams {
-        service: options.service(service.as_deref().unwrap_or_default()),
+        service: options.scope.service(service.as_deref().unwrap_or_default()),
         kind: kind.clone().unwrap_or_default(),
         start: parse_parameter("start", start.as_deref())?,
         end: parse_parameter("end", end.as_deref())?,
@@ -159,7 +144,7 @@ async fn list(arguments: &ListArguments, overrides: &dyn ServerConfig) -> Result
 async fn record(arguments: &RecordArguments, overrides: &dyn ServerConfig) -> Result<()> {
     let RecordArguments { service, kind, version, revision, description, time, options } = arguments;
     let params = NewChangeParams {
-        service: options.service(service),
+        service: options.scope.service(service),
         kind: kind.clone().unwrap_or_default(),
         version: version.clone().unwrap_or_default(),
         revision: revision.clone().unwrap_or_default(),
@@ -175,7 +160,7 @@ async fn record(arguments: &RecordArguments, overrides: &dyn ServerConfig) -> Re
 async fn verdict(arguments: &VerdictArguments, overrides: &dyn ServerConfig) -> Result<ExitCode> {
     let VerdictArguments { service, version, time, window, options } = arguments;
     let params = VerdictParams {
-        service: options.service(service),
+        service: options.scope.service(service),
         version: version.clone().unwrap_or_default(),
         time: parse_parameter("time", time.as_deref())?,
         window: parse_parameter("window", window.as_deref())?,

@@ -13,6 +13,7 @@ use tricord_api::client::{
     ApiRequest, MissingData, PARTIAL_RESPONSE_HEADER, ResponseOutcome, decode, decode_data,
 };
 use tricord_api::routes::ingestion;
+use tricord_api::types::correlation::ServiceParams;
 
 use crate::table::{self, escape_control_chars};
 use crate::{ServerConfig, config_flag};
@@ -114,6 +115,28 @@ impl ReportOptions {
     pub(crate) fn print(&self, response: &HttpResponse, text: String) -> Result<()> {
         response.print(self.json, text)?;
         response.ensure_complete(self.allow_partial)
+    }
+}
+
+// Not a doc comment: that would become the help of the commands.
+#[derive(Debug, Args)]
+pub(crate) struct ServiceScope {
+    /// Namespace of the service (service.namespace)
+    #[arg(long)]
+    namespace: Option<String>,
+    /// Environment of the service (deployment.environment.name)
+    #[arg(long)]
+    environment: Option<String>,
+}
+
+impl ServiceScope {
+    /// Returns the parameters that select the service `name` in this scope.
+    pub(crate) fn service(&self, name: &str) -> ServiceParams {
+        ServiceParams {
+            name: name.to_owned(),
+            namespace: self.namespace.clone().unwrap_or_default(),
+            environment: self.environment.clone().unwrap_or_default(),
+        }
     }
 }
 

@@ -9,11 +9,10 @@ use serde_json::json;
 use tricord_api::client::parse_parameter;
 use tricord_api::routes::correlation;
 use tricord_api::types::causes::CausesParams;
-use tricord_api::types::correlation::ServiceParams;
 use tricord_api::types::impact::ImpactParams;
 
 use crate::ServerConfig;
-use crate::client::{ClientOptions, log_annotations};
+use crate::client::{ClientOptions, ServiceScope, log_annotations};
 use crate::table;
 
 const EXAMPLES: &str = "\
@@ -29,12 +28,8 @@ Examples:
 pub struct InvestigateArguments {
     /// The service in which the problem is observed (service.name) [default: every entry point]
     service: Option<String>,
-    /// Namespace of the service (service.namespace)
-    #[arg(long)]
-    namespace: Option<String>,
-    /// Environment of the service (deployment.environment.name)
-    #[arg(long)]
-    environment: Option<String>,
+    #[command(flatten)]
+    scope: ServiceScope,
     #[command(flatten)]
     client: ClientOptions,
     /// End of the period with the problem, as RFC 3339 or Unix seconds [default: now]
@@ -59,13 +54,8 @@ pub struct InvestigateArguments {
 
 impl InvestigateArguments {
     fn params(&self) -> Result<CausesParams> {
-        let service = ServiceParams {
-            name: self.service.clone().unwrap_or_default(),
-            namespace: self.namespace.clone().unwrap_or_default(),
-            environment: self.environment.clone().unwrap_or_default(),
-        };
         Ok(CausesParams {
-            service,
+            service: self.scope.service(self.service.as_deref().unwrap_or_default()),
             time: parse_parameter("time", self.time.as_deref())?,
             window: parse_parameter("window", self.window.as_deref())?,
             baseline_start: parse_parameter("baseline_start", self.baseline_start.as_deref())?,

@@ -5,11 +5,10 @@ use clap::Args;
 use tricord_api::client::parse_parameter;
 use tricord_api::routes::correlation;
 use tricord_api::types::catalog::{CatalogParams, ServiceList, ServiceSummary};
-use tricord_api::types::correlation::ServiceParams;
 use tricord_model::format_timestamp;
 
 use crate::ServerConfig;
-use crate::client::ClientOptions;
+use crate::client::{ReportOptions, ServiceScope};
 use crate::table::{self, escape_control_chars, variant_name};
 
 const EXAMPLES: &str = "\
@@ -39,14 +38,8 @@ const MAX_VERSIONS: usize = 3;
 pub struct ServicesArguments {
     /// List only the services with this name (service.name)
     service: Option<String>,
-    /// List only the services in this namespace (service.namespace)
-    #[arg(long)]
-    namespace: Option<String>,
-    /// List only the services in this environment (deployment.environment.name)
-    #[arg(long)]
-    environment: Option<String>,
     #[command(flatten)]
-    client: ClientOptions,
+    scope: ServiceScope,
     /// End of the period, as RFC 3339 or Unix seconds [default: now]
     #[arg(long)]
     time: Option<String>,
@@ -56,33 +49,23 @@ pub struct ServicesArguments {
     /// Maximum number of services [default: 10000]
     #[arg(long, value_name = "COUNT")]
     limit: Option<String>,
-    /// Print the JSON response
-    #[arg(long)]
-    json: bool,
-    /// Succeed even if shards are missing from the result or may be missing their newest writes
-    #[arg(long)]
-    allow_partial: bool,
+    #[command(flatten)]
+    report: ReportOptions,
 }
 
 /// Requests the services and prints them.
 pub async fn run(arguments: &ServicesArguments, overrides: &dyn ServerConfig) -> Result<()> {
-    let service = ServiceParams {
-        name: arguments.service.clone().unwrap_or_default(),
-        namespace: arguments.namespace.clone().unwrap_or_default(),
-        environment: arguments.environment.clone().unwrap_or_default(),
-    };
     let params = CatalogParams {
-        service,
+        service: arguments.scope.service(arguments.service.as_deref().unwrap_or_default()),
         time: parse_parameter("time", arguments.time.as_deref())?,
         window: parse_parameter("window", arguments.window.as_deref())?,
         limit: parse_parameter("limit", arguments.limit.as_deref())?,
         ..CatalogParams::default()
     };
 
-    let server = arguments.client.api_client(overrides)?;
+    let server = arguments.report.client.api_client(overrides)?;
     let (list, response) = server.call(correlation::SERVICES.request(&params).into_form()).await?;
-    response.print(arguments.json, render(&list))?;
-    response.ensure_complete(arguments.allow_partial)
+    arguments.report.print(&response, render(&list))
 }
 
 fn render(list: &ServiceList) -> String {
