@@ -2,12 +2,13 @@
 
 use std::path::PathBuf;
 
-use anyhow::{Context, Result};
+use anyhow::Result;
 use clap::{Args, Subcommand};
 use tricord_api::routes::admin;
 use tricord_api::types::relabeling::{
     RelabelChangeParams, RelabelDryRunParams, RelabelExample, RelabelReport, RelabelRules,
 };
+use tricord_config_file::read_rule_file;
 
 use crate::ServerConfig;
 use crate::client::{ApiClient, ClientOptions};
@@ -106,8 +107,7 @@ async fn get(server: &ApiClient, arguments: &GetArguments) -> Result<()> {
 }
 
 async fn set(server: &ApiClient, arguments: &SetArguments) -> Result<()> {
-    let path = &arguments.file;
-    let rules = std::fs::read_to_string(path).with_context(|| format!("cannot read {}", path.display()))?;
+    let rules = read_rule_file(&arguments.file)?;
 
     if !arguments.dry_run {
         let request = admin::PUT_RELABELING.request(&RelabelChangeParams { revision: arguments.revision });
