@@ -341,13 +341,9 @@ async fn update_process_ids(children: &mut ChildSupervisor, cluster: &ClusterHan
 
 /// Writes `cluster.json` through a temporary file, so that a reader never sees a partial file.
 fn write_process_list(list_path: &Path, processes: &[ChildProcess]) -> Result<()> {
-    let temp_path = list_path.with_extension("json.new");
-    let write = || {
-        let running: Vec<&ChildProcess> = processes.iter().filter(|process| process.pid.is_some()).collect();
-        std::fs::write(&temp_path, serde_json::to_vec_pretty(&running)?)?;
-        std::fs::rename(&temp_path, list_path)
-    };
-    write().with_context(|| format!("cannot write {}", list_path.display()))
+    let running: Vec<&ChildProcess> = processes.iter().filter(|process| process.pid.is_some()).collect();
+    tricord_file_io::replace(list_path, &serde_json::to_vec_pretty(&running)?)
+        .with_context(|| format!("cannot write {}", list_path.display()))
 }
 
 fn render_summary(processes: &[ChildProcess], topology: &ClusterTopology, settings: &Settings) -> String {
