@@ -22,7 +22,6 @@ const PATH_LABEL: &str = "__metrics_path__";
 const INTERVAL_LABEL: &str = "__scrape_interval__";
 const TIMEOUT_LABEL: &str = "__scrape_timeout__";
 const PARAM_PREFIX: &str = "__param_";
-const DAY_MS: u64 = 86_400_000;
 
 /// A target after relabeling.
 #[derive(Clone, Debug, PartialEq)]
@@ -169,27 +168,7 @@ fn reject_unsupported_labels(job: &ScrapeJob, labels: &LabelSet) -> Result<(), S
     Ok(())
 }
 
-/// Formats a positive duration as Prometheus does, such as `1m30s`, because relabeling rules can match the
-/// text. Years and weeks are used only if they divide the duration evenly.
+/// Formats a duration as Prometheus does, such as `1m30s`, because relabeling rules can match the text.
 pub(super) fn format_duration(duration: impl Into<Duration>) -> String {
-    let mut rest = duration.into().as_millis() as u64;
-    let mut text = String::new();
-    let units = [
-        ("y", 365 * DAY_MS),
-        ("w", 7 * DAY_MS),
-        ("d", DAY_MS),
-        ("h", 3_600_000),
-        ("m", 60_000),
-        ("s", 1_000),
-        ("ms", 1),
-    ];
-
-    for (unit, ms) in units {
-        if rest >= ms && (ms <= DAY_MS || rest.is_multiple_of(ms)) {
-            text.push_str(&(rest / ms).to_string());
-            text.push_str(unit);
-            rest %= ms;
-        }
-    }
-    text
+    tricord_model::text::format_duration(duration.into().as_millis() as i64)
 }

@@ -9,6 +9,7 @@ mod text;
 
 use std::fmt::{self, Display, Formatter};
 
+use tricord_model::duration::format_go_duration;
 pub(crate) use tricord_model::text::quote as quoted;
 use tricord_model::text::{float_g, format_duration};
 
@@ -174,7 +175,7 @@ fn format_range(aggregation: &RangeAggregation) -> String {
     let range = format_duration(aggregation.range_ns / 1_000_000);
     match aggregation.offset_ns {
         0 => format!("[{range}]"),
-        offset => format!("[{range}] offset {}", text::format_go_duration(offset)),
+        offset => format!("[{range}] offset {}", format_go_duration(offset)),
     }
 }
 

@@ -76,6 +76,31 @@ pub fn parse_traceql_duration_ns(text: &str) -> Option<i64> {
     i64::try_from(sum_go_terms(text, text, unit_ns).ok()?).ok()
 }
 
+/// Formats a duration as Go does: `1h2m3.5s`, or with a smaller unit below one second, such as `1.5ms`.
+#[must_use]
+pub fn format_go_duration(ns: i64) -> String {
+    let magnitude = ns.unsigned_abs();
+    let sign = if ns < 0 { "-" } else { "" };
+    let (unit, digits, unit_name) = match magnitude {
+        0 => return "0s".into(),
+        1..1_000 => (1, 0, "ns"),
+        1_000..1_000_000 => (1_000, 3, "µs"),
+        1_000_000..1_000_000_000 => (1_000_000, 6, "ms"),
+        _ => (1_000_000_000, 9, "s"),
+    };
+
+    let (integer_part, fraction_part) = (magnitude / unit, magnitude % unit);
+    let mut fraction = if fraction_part == 0 { String::new() } else { format!(".{fraction_part:0digits$}") };
+    fraction.truncate(fraction.trim_end_matches('0').len());
+
+    let (hours, minutes, seconds) = (integer_part / 3600, integer_part / 60 % 60, integer_part % 60);
+    match () {
+        () if unit_name != "s" || integer_part < 60 => format!("{sign}{integer_part}{fraction}{unit_name}"),
+        () if hours == 0 => format!("{sign}{minutes}m{seconds}{fraction}s"),
+        () => format!("{sign}{hours}h{minutes}m{seconds}{fraction}s"),
+    }
+}
+
 fn go_unit_ns(unit: &str) -> Option<u64> {
     match unit {
         "ns" => Some(1),
@@ -220,6 +245,23 @@ mod tests {
             ["", "fast", "-", ".s", "1s ", "99999999999h", "9999999999999999999999999999999999999999h"]
         {
             assert!(parse_go_duration_ns(text).is_err(), "{text}");
+        }
+    }
+
+    #[test]
+    fn formats_go_durations() {
+        let cases = [
+            (0, "0s"),
+            (1, "1ns"),
+            (1_100, "1.1µs"),
+            (2_200_000, "2.2ms"),
+            (-3_300_000_000, "-3.3s"),
+            (245_000_000_000, "4m5s"),
+            (18_367_001_000_000, "5h6m7.001s"),
+            (i64::MIN, "-2562047h47m16.854775808s"),
+        ];
+        for (ns, expected) in cases {
+            assert_eq!(format_go_duration(ns), expected);
         }
     }
 

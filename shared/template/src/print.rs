@@ -1,7 +1,8 @@
 //! Formats values of every type, as Go's `fmt` package does.
 
+use tricord_model::duration::format_go_duration;
+
 use crate::budget::TextBuilder;
-use crate::duration;
 use crate::scalar::{FormatFlags, pad, write_float, write_integer, write_string};
 use crate::text::GoString;
 use crate::time::layout;
@@ -111,8 +112,8 @@ fn stringer_text(value: &Value<'_>, go_syntax: bool) -> Option<String> {
         Value::Time(time) => Some(time.to_string()),
         Value::TimePointer(time) => Some(time.to_string()),
         Value::Object(object) => object.to_text(),
-        Value::DurationPointer(ns) => Some(duration::format(**ns)),
-        Value::Int(ns, IntKind::Duration) if !go_syntax => Some(duration::format(*ns)),
+        Value::DurationPointer(ns) => Some(format_go_duration(**ns)),
+        Value::Int(ns, IntKind::Duration) if !go_syntax => Some(format_go_duration(*ns)),
         Value::Int(month, IntKind::Month) if !go_syntax => layout::name_at(&layout::MONTH_NAMES, month - 1),
         Value::Int(day, IntKind::Weekday) if !go_syntax => layout::name_at(&layout::WEEKDAY_NAMES, *day),
         _ => None,

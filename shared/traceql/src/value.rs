@@ -6,7 +6,9 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 
 use tricord_model::codec::{CodecError, Reader, Writer};
-pub use tricord_model::duration::parse_traceql_duration_ns as parse_duration_literal;
+pub use tricord_model::duration::{
+    format_go_duration as format_duration, parse_traceql_duration_ns as parse_duration_literal,
+};
 
 use crate::operator::Op;
 
@@ -367,36 +369,6 @@ pub(crate) fn write_quoted(text: &str, f: &mut fmt::Formatter<'_>) -> fmt::Resul
         }
     }
     f.write_str("\"")
-}
-
-/// Formats nanoseconds as Tempo and Go do, for example `1m30s`, `45.5ms` or `0s`.
-#[must_use]
-pub fn format_duration(nanos: i64) -> String {
-    let magnitude = nanos.unsigned_abs();
-    let sign = if nanos < 0 { "-" } else { "" };
-    let decimal = |unit: u64| {
-        let text =
-            format!("{}.{:0width$}", magnitude / unit, magnitude % unit, width = unit.ilog10() as usize);
-        text.trim_end_matches('0').trim_end_matches('.').to_owned()
-    };
-    const SECOND_NS: u64 = 1_000_000_000;
-    match magnitude {
-        0 => "0s".to_owned(),
-        1..1_000 => format!("{sign}{magnitude}ns"),
-        1_000..1_000_000 => format!("{sign}{}µs", decimal(1_000)),
-        1_000_000..SECOND_NS => format!("{sign}{}ms", decimal(1_000_000)),
-        _ => {
-            let (hours, minutes) = (magnitude / SECOND_NS / 3600, magnitude / SECOND_NS / 60 % 60);
-            let rest = magnitude % (60 * SECOND_NS);
-            let seconds = format!("{}.{:09}", rest / SECOND_NS, rest % SECOND_NS);
-            let seconds = seconds.trim_end_matches('0').trim_end_matches('.');
-            match (hours, minutes) {
-                (0, 0) => format!("{sign}{seconds}s"),
-                (0, _) => format!("{sign}{minutes}m{seconds}s"),
-                _ => format!("{sign}{hours}h{minutes}m{seconds}s"),
-            }
-        }
-    }
 }
 
 #[cfg(test)]

@@ -2,10 +2,11 @@
 
 use std::fmt::{self, Display, Formatter};
 
+use tricord_model::duration::format_go_duration;
 use tricord_model::Matcher;
 
 use super::quoted;
-use super::text::{format_bytes, format_go_duration};
+use super::text::format_bytes;
 use crate::ast::{LabelFilter, LabelFormat, LabelSelector, LabelValue};
 
 pub(super) fn write_matcher(f: &mut Formatter<'_>, matcher: &Matcher) -> fmt::Result {
