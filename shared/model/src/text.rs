@@ -2,78 +2,19 @@
 
 mod encoding;
 mod go;
+mod quoting;
 
 use std::fmt::Write as _;
 
 pub use encoding::{InvalidText, decode_text, decode_text_as};
 use go::non_finite_name;
-pub use go::{float_g, float_g2, quote_string};
+pub use go::{float_g, float_g2};
+pub use quoting::{is_printable, quote, quote_bytes, quote_char, quote_string, quote_with};
 
 /// Returns the first `max_chars` characters of `text`. For a limit in bytes, use [`str::floor_char_boundary`].
 #[must_use]
 pub fn truncate_chars(text: &str, max_chars: usize) -> &str {
     text.char_indices().nth(max_chars).map_or(text, |(end, _)| &text[..end])
-}
-
-/// Returns `value` in double quotes, with Go escape sequences.
-#[must_use]
-pub fn quote(value: &str) -> String {
-    let mut out = String::with_capacity(value.len() + 2);
-    out.push('"');
-    for c in value.chars() {
-        if c == '"' {
-            out.push_str("\\\"");
-        } else {
-            push_escaped(&mut out, c);
-        }
-    }
-    out.push('"');
-    out
-}
-
-/// Returns `c` in single quotes, for error messages.
-pub fn quote_char(c: char) -> String {
-    let mut out = String::from("'");
-    if c == '\'' {
-        out.push_str("\\'");
-    } else {
-        push_escaped(&mut out, c);
-    }
-    out.push('\'');
-    out
-}
-
-fn push_escaped(out: &mut String, c: char) {
-    match c {
-        '\\' => out.push_str("\\\\"),
-        '\u{7}' => out.push_str("\\a"),
-        '\u{8}' => out.push_str("\\b"),
-        '\u{c}' => out.push_str("\\f"),
-        '\n' => out.push_str("\\n"),
-        '\r' => out.push_str("\\r"),
-        '\t' => out.push_str("\\t"),
-        '\u{b}' => out.push_str("\\v"),
-        ' '..='~' => out.push(c),
-        _ if is_printable(c) => out.push(c),
-        // Writing to a String cannot fail.
-        _ if (c as u32) < 0x80 => {
-            let _ = write!(out, "\\x{:02x}", c as u32);
-        }
-        _ if (c as u32) < 0x1_0000 => {
-            let _ = write!(out, "\\u{:04x}", c as u32);
-        }
-        _ => {
-            let _ = write!(out, "\\U{:08x}", c as u32);
-        }
-    }
-}
-
-/// Returns whether `c` is printed without escaping. A letter is prepended because `escape_debug` escapes a
-/// combining mark at the start of a string.
-fn is_printable(c: char) -> bool {
-    let mut pair = String::from("a");
-    pair.push(c);
-    pair.escape_debug().count() == 2
 }
 
 /// Formats a float without an exponent, using the fewest digits that round-trip.
@@ -181,13 +122,6 @@ mod tests {
         ] {
             assert_eq!(format_duration(ms), expected);
         }
-    }
-
-    #[test]
-    fn quotes_strings_like_go() {
-        assert_eq!(quote("a\"\\\n\u{1}é\u{7f}"), r#""a\"\\\n\x01é\x7f""#);
-        assert_eq!(quote("\u{a0}"), r#""\u00a0""#);
-        assert_eq!(quote_char('\''), r"'\''");
     }
 
     #[test]

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
 
+use tricord_model::text::quote;
+
 use crate::dialect::{Dialect, ParameterType, TemplateFunction};
-use crate::escape::quote;
 use crate::literal::Literal;
 use crate::pattern::CompiledPattern;
 use crate::text::to_str_lossy;
@@ -166,7 +167,7 @@ impl<D: Dialect> Display for Pipeline<D> {
 
 impl<D: Dialect> Display for TemplateCall<D> {
     fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
-        write!(out, "{{{{template {}", quote(self.name.as_bytes(), '"', false))?;
+        write!(out, "{{{{template {}", quote(&self.name))?;
         if let Some(pipe) = &self.argument {
             write!(out, " {pipe}")?;
         }

@@ -1,6 +1,7 @@
 //! Escaping for Go string literals, HTML, JavaScript and URL queries.
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
+use tricord_model::text::is_printable;
 
 use crate::text::to_str_lossy;
 
@@ -8,66 +9,9 @@ use crate::text::to_str_lossy;
 const QUERY_ESCAPES: &AsciiSet =
     &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~').remove(b' ');
 
-/// Returns whether Go prints `character` without escaping it.
-pub(crate) fn is_printable(character: char) -> bool {
-    if character.is_ascii() {
-        return matches!(character, ' '..='~');
-    }
-    // Go treats combining marks as printable. Rust escapes them only at the start of a string, so prepend a
-    // letter.
-    let pair = String::from_iter(['a', character]);
-    pair.escape_debug().count() == 2
-}
-
 /// Returns whether `text` can be written as a raw string literal between backticks.
 pub(crate) fn can_backquote(text: &str) -> bool {
     !text.contains(|c: char| c == '`' || c != '\t' && (c < ' ' || c == '\u{7f}' || c == '\u{feff}'))
-}
-
-/// Encloses `text` in `quote`, with Go's escapes. If `ascii_only` is set, non-ASCII characters are escaped
-/// too.
-pub fn quote(text: &[u8], quote: char, ascii_only: bool) -> String {
-    let mut out = String::with_capacity(text.len() + 2);
-    out.push(quote);
-    for chunk in text.utf8_chunks() {
-        for character in chunk.valid().chars() {
-            push_escaped(&mut out, character, quote, ascii_only);
-        }
-        for byte in chunk.invalid() {
-            out.push_str(&format!("\\x{byte:02x}"));
-        }
-    }
-    out.push(quote);
-    out
-}
-
-fn push_escaped(out: &mut String, character: char, quote: char, ascii_only: bool) {
-    let escape_letter = match character {
-        '\u{7}' => 'a',
-        '\u{8}' => 'b',
-        '\u{c}' => 'f',
-        '\n' => 'n',
-        '\r' => 'r',
-        '\t' => 't',
-        '\u{b}' => 'v',
-        '\\' => '\\',
-        _ if character == quote => quote,
-        _ if is_printable(character) && (!ascii_only || character.is_ascii()) => {
-            out.push(character);
-            return;
-        }
-        _ => {
-            let code = u32::from(character);
-            out.push_str(&match code {
-                0..0x80 => format!("\\x{code:02x}"),
-                0x80..0x1_0000 => format!("\\u{code:04x}"),
-                _ => format!("\\U{code:08x}"),
-            });
-            return;
-        }
-    };
-    out.push('\\');
-    out.push(escape_letter);
 }
 
 /// Escapes text for an HTML element or a quoted attribute, as Go's `html` function does.

@@ -9,13 +9,13 @@ use std::fmt::Display;
 use std::io::Write as _;
 
 use smallvec::{SmallVec, smallvec};
+use tricord_model::text::quote;
 
 use self::output::OutputBuffer;
 use crate::ast::{ControlBlock, NodeList, OperandKind, ParsedTemplate, Pipeline, TemplateCall, TemplateNode};
 use crate::budget::{STEP_COST, WorkBudget};
 use crate::dialect::{Dialect, FunctionEnv};
 use crate::error::TemplateError;
-use crate::escape::quote;
 use crate::print;
 use crate::set::TemplateSet;
 use crate::text::{GoString, to_str_lossy};
@@ -114,7 +114,7 @@ impl<'a, D: Dialect> TemplateExecutor<'a, '_, D> {
         let preceding_text = &self.program.source[..offset];
         let line = 1 + preceding_text.matches('\n').count();
         let column = preceding_text.rfind('\n').map_or(offset, |newline| offset - newline - 1);
-        let (name, template_name) = (&self.program.name, quote(self.template_name.as_bytes(), '"', false));
+        let (name, template_name) = (&self.program.name, quote(self.template_name));
         TemplateError(format!(
             "template: {name}:{line}:{column}: executing {template_name} at <{node}>: {message}"
         ))
@@ -237,7 +237,7 @@ impl<'a, D: Dialect> TemplateExecutor<'a, '_, D> {
             None => self.program.templates.get(&call.name).map(|list| (self.program, list)),
         };
         let Some((program, list)) = definition else {
-            let name = quote(call.name.as_bytes(), '"', false);
+            let name = quote(&call.name);
             let node =
                 if D::ERROR_STYLE.is_loki() { format!("{{{{template {name}}}}}") } else { call.to_string() };
             return Err(self

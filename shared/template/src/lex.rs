@@ -1,7 +1,8 @@
 //! The lexer: splits a template into literal text and the tokens inside actions.
 
+use tricord_model::text::{is_printable, quote};
+
 use crate::dialect::ErrorStyle;
-use crate::escape::{is_printable, quote};
 
 /// The type of a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -301,7 +302,7 @@ fn number_length(text: &str) -> Result<usize, String> {
 }
 
 fn bad_number_error(text: &str) -> String {
-    format!("bad number syntax: {}", quote(text.as_bytes(), '"', false))
+    format!("bad number syntax: {}", quote(text))
 }
 
 fn is_identifier_char(character: char) -> bool {

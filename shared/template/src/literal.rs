@@ -2,8 +2,9 @@
 
 use std::borrow::Cow;
 
+use tricord_model::text::quote;
+
 use crate::dialect::ErrorStyle;
-use crate::escape::quote;
 use crate::pattern::CompiledPattern;
 
 #[derive(Debug)]
@@ -35,7 +36,7 @@ pub(crate) fn parse_number(text: &str, style: ErrorStyle) -> Result<Literal, Str
     if integer.is_some() && !style.is_loki() {
         return Ok(Literal::Overflow);
     }
-    let quoted = quote(text.as_bytes(), '"', false);
+    let quoted = quote(text);
     if text.ends_with('i') {
         return Err(format!("complex numbers are not supported: {quoted}"));
     }

@@ -6,6 +6,8 @@
 
 use std::collections::BTreeMap;
 
+use tricord_model::text::quote;
+
 use crate::ast::{
     ControlBlock, NodeList, Operand, OperandKind, ParsedTemplate, Pipeline, PipelineCommand, TemplateCall,
     TemplateNode, is_blank,
@@ -13,7 +15,6 @@ use crate::ast::{
 use crate::builtin::find_function;
 use crate::dialect::Dialect;
 use crate::error::TemplateError;
-use crate::escape::quote;
 use crate::lex::{Token, TokenKind, lex};
 use crate::literal::{self, Literal};
 
@@ -137,9 +138,9 @@ impl<'t, D: Dialect> TemplateParser<'t, D> {
             TokenKind::Keyword | TokenKind::Dot => format!("<{}>", token.text),
             _ if token.text.len() > 10 => {
                 let prefix: String = token.text.chars().take(10).collect();
-                format!("{}...", quote(prefix.as_bytes(), '"', false))
+                format!("{}...", quote(&prefix))
             }
-            _ => quote(token.text.as_bytes(), '"', false),
+            _ => quote(token.text),
         };
         self.error(&format!("unexpected {description} in {context}"))
     }
@@ -177,7 +178,7 @@ impl<'t, D: Dialect> TemplateParser<'t, D> {
     fn define(&mut self, name: &str, list: NodeList<D>) -> ParseResult<()> {
         match self.templates.get(name) {
             Some(existing) if !is_blank(existing) && !is_blank(&list) => {
-                let name = quote(name.as_bytes(), '"', false);
+                let name = quote(name);
                 Err(self.error(&format!("template: multiple definition of template {name}")))
             }
             Some(existing) if !is_blank(existing) => Ok(()),
@@ -460,7 +461,7 @@ impl<'t, D: Dialect> TemplateParser<'t, D> {
                 operand.offset = offset;
             }
             OperandKind::Dot | OperandKind::Nil | OperandKind::Constant(..) => {
-                let term = quote(operand.to_string().as_bytes(), '"', false);
+                let term = quote(&operand.to_string());
                 return Err(self.error(&format!("unexpected . after term {term}")));
             }
             _ => operand = Operand { offset, kind: OperandKind::Chain(Box::new(operand), names) },
@@ -490,13 +491,13 @@ impl<'t, D: Dialect> TemplateParser<'t, D> {
                 OperandKind::Variable(token.text.into(), Vec::new())
             }
             TokenKind::Variable => {
-                let name = quote(token.text.as_bytes(), '"', false);
+                let name = quote(token.text);
                 return Err(self.error(&format!("undefined variable {name}")));
             }
             TokenKind::Identifier => match find_function::<D>(token.text) {
                 Some(function) => OperandKind::Function(function),
                 None => {
-                    let name = quote(token.text.as_bytes(), '"', false);
+                    let name = quote(token.text);
                     return Err(self.error(&format!("function {name} not defined")));
                 }
             },

@@ -1,5 +1,7 @@
 //! Formats one string or number for a `printf` verb and its flags.
 
+use tricord_model::text::{is_printable, quote_with};
+
 use crate::budget::TextBuilder;
 use crate::text::to_str_lossy;
 use crate::{escape, float};
@@ -59,7 +61,7 @@ pub(crate) fn write_string(
     }
     let quoted = match std::str::from_utf8(truncated) {
         Ok(text) if flags.sharp && escape::can_backquote(text) => format!("`{text}`"),
-        _ => escape::quote(truncated, '"', flags.plus),
+        _ => quote_with(truncated, '"', flags.plus),
     };
     pad(out, quoted.as_bytes(), flags)
 }
@@ -141,11 +143,11 @@ fn write_char(out: &mut TextBuilder, number: i64, verb: char, flags: FormatFlags
     let encoded = character.encode_utf8(&mut buffer).as_bytes();
     match verb {
         'c' => pad(out, encoded, flags),
-        'q' => pad(out, escape::quote(encoded, '\'', flags.plus).as_bytes(), flags),
+        'q' => pad(out, quote_with(encoded, '\'', flags.plus).as_bytes(), flags),
         _ => {
             let digits = flags.precision.unwrap_or_default().clamp(4, 64);
             let mut text = format!("U+{number:0digits$X}");
-            if flags.sharp && valid_char.is_some_and(escape::is_printable) {
+            if flags.sharp && valid_char.is_some_and(is_printable) {
                 text.push_str(&format!(" '{character}'"));
             }
             pad(out, text.as_bytes(), FormatFlags { zero: false, ..flags })

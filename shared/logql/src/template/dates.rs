@@ -2,8 +2,8 @@
 
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
+use tricord_model::text::quote;
 use tricord_template::dialect::ParameterType;
-use tricord_template::escape;
 use tricord_template::text::to_str_lossy;
 use tricord_template::time::{self, GoTime};
 use tricord_template::value::{IntKind, Value};
@@ -67,7 +67,7 @@ fn format_epoch(env: &Env<'_>, value: &Value<'_>, unit_ns: i128) -> Result<Value
 fn unix_to_time(text: &str) -> Result<Value<'static>, String> {
     let parse_error = |reason: String| format!("unable to parse time '{text}': {reason}");
     let number: i64 = text.parse().map_err(|_| {
-        let quoted = escape::quote(text.as_bytes(), '"', false);
+        let quoted = quote(text);
         parse_error(format!("strconv.ParseInt: parsing {quoted}: invalid syntax"))
     })?;
     let unit_ns: i128 = match text.len() {

@@ -3,7 +3,7 @@
 //! These are hand-written because the errors are visible in query results. The `percent-encoding` crate
 //! accepts invalid escapes, and the `base64` crate rejects newlines and reports different offsets.
 
-use tricord_template::escape::quote;
+use tricord_model::text::quote_bytes;
 
 pub(super) fn url_decode(text: &[u8]) -> Result<Vec<u8>, String> {
     let mut out = Vec::with_capacity(text.len());
@@ -14,7 +14,7 @@ pub(super) fn url_decode(text: &[u8]) -> Result<Vec<u8>, String> {
                 let digit = |offset: usize| text.get(offset).and_then(|&byte| char::from(byte).to_digit(16));
                 let (Some(high), Some(low)) = (digit(offset + 1), digit(offset + 2)) else {
                     let escape = &text[offset..text.len().min(offset + 3)];
-                    return Err(format!("invalid URL escape {}", quote(escape, '"', false)));
+                    return Err(format!("invalid URL escape {}", quote_bytes(escape)));
                 };
                 out.push((high * 16 + low) as u8);
                 offset += 2;

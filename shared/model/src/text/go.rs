@@ -1,27 +1,4 @@
-//! Formats numbers and strings as Prometheus does.
-
-/// Returns `text` in double quotes, with Go's escape sequences for ASCII characters only.
-pub fn quote_string(text: &str) -> String {
-    let mut out = String::with_capacity(text.len() + 2);
-    out.push('"');
-    for c in text.chars() {
-        match c {
-            '"' => out.push_str("\\\""),
-            '\\' => out.push_str("\\\\"),
-            '\n' => out.push_str("\\n"),
-            '\r' => out.push_str("\\r"),
-            '\t' => out.push_str("\\t"),
-            '\u{7}' => out.push_str("\\a"),
-            '\u{8}' => out.push_str("\\b"),
-            '\u{b}' => out.push_str("\\v"),
-            '\u{c}' => out.push_str("\\f"),
-            c if (c as u32) < 0x20 || c as u32 == 0x7f => out.push_str(&format!("\\x{:02x}", c as u32)),
-            c => out.push(c),
-        }
-    }
-    out.push('"');
-    out
-}
+//! Formats floats as Prometheus does.
 
 pub(super) fn non_finite_name(value: f64) -> Option<&'static str> {
     if value.is_nan() {
@@ -88,10 +65,5 @@ mod tests {
         }
         assert_eq!(format_float(1e21), "1000000000000000000000");
         assert_eq!((float_g2(0.012_345), float_g2(1234.0)), ("0.012".to_owned(), "1.2e+03".to_owned()));
-    }
-
-    #[test]
-    fn escapes_quoted_strings() {
-        assert_eq!(quote_string("a\"b\\\n\u{1}ü"), "\"a\\\"b\\\\\\n\\x01ü\"");
     }
 }

@@ -1,7 +1,7 @@
 //! Converts number, duration and string literals to their values.
 
 use tricord_model::duration::parse_prometheus_duration_ms;
-use tricord_model::text::quote;
+use tricord_model::text::{quote, quote_bytes};
 
 use super::{ParseResult, Parser};
 use crate::ast::{NumberLiteral, Pos};
@@ -136,18 +136,4 @@ fn simple_escape_byte(escaped: char) -> u8 {
         // A backslash or a quote.
         other => other as u8,
     }
-}
-
-/// Formats bytes as a double-quoted string, with invalid UTF-8 escaped as `\x…`.
-fn quote_bytes(bytes: &[u8]) -> String {
-    let mut out = String::from("\"");
-    for chunk in bytes.utf8_chunks() {
-        let valid = quote(chunk.valid());
-        out.push_str(&valid[1..valid.len() - 1]);
-        for byte in chunk.invalid() {
-            out.push_str(&format!("\\x{byte:02x}"));
-        }
-    }
-    out.push('"');
-    out
 }

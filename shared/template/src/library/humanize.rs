@@ -1,8 +1,9 @@
 //! `humanize` and the related functions that format numbers for display.
 
+use tricord_model::text::quote_bytes;
+
 use super::time::{from_seconds, to_int64};
 use crate::dialect::{Dialect, ParameterType, TemplateFunction};
-use crate::escape::quote;
 use crate::float::format;
 use crate::literal::{NumberError, parse_float};
 use crate::text::to_str_lossy;
@@ -55,7 +56,7 @@ pub(crate) fn to_float(value: &Value<'_>) -> Result<f64, String> {
         Value::Int(ns, IntKind::Duration) => Ok(crate::duration::to_seconds(*ns)),
         Value::Text(text) => parse_float(&to_str_lossy(text)).map_err(|error| {
             let reason = if error == NumberError::Range { "value out of range" } else { "invalid syntax" };
-            format!("strconv.ParseFloat: parsing {}: {reason}", quote(text, '"', false))
+            format!("strconv.ParseFloat: parsing {}: {reason}", quote_bytes(text))
         }),
         Value::Nil | Value::Missing => Err("can't convert <nil> to float".into()),
         other => Err(format!("can't convert {} to float", other.type_name())),

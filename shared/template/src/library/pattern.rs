@@ -3,9 +3,10 @@
 use std::borrow::Cow;
 
 use regex_automata::meta::Regex;
+use tricord_model::text::quote_bytes;
 
 use crate::dialect::{Dialect, FunctionArgs, FunctionEnv, FunctionResult, ParameterType, TemplateFunction};
-use crate::escape::{can_backquote, quote};
+use crate::escape::can_backquote;
 use crate::pattern::replace_all;
 use crate::text::to_str_lossy;
 use crate::value::Value;
@@ -45,7 +46,7 @@ fn replace<'a, D: Dialect>(env: &FunctionEnv<'a, D>, args: FunctionArgs<'a>) -> 
     let (pattern, text) = (args.text(0), args.text(2));
     let regex = prepare_regex(env, args.get(0), text.len()).map_err(|reason| {
         let source = to_str_lossy(pattern);
-        let quoted = if can_backquote(&source) { format!("`{source}`") } else { quote(pattern, '"', false) };
+        let quoted = if can_backquote(&source) { format!("`{source}`") } else { quote_bytes(pattern) };
         format!("regexp: Compile({quoted}): {reason}")
     })?;
     let replacement = to_str_lossy(args.text(1));
