@@ -3,6 +3,7 @@
 mod encoding;
 mod go;
 mod quoting;
+mod unquoting;
 
 use std::fmt::Write as _;
 
@@ -10,6 +11,7 @@ pub use encoding::{InvalidText, decode_text, decode_text_as};
 use go::non_finite_name;
 pub use go::{float_g, float_g2};
 pub use quoting::{is_printable, quote, quote_bytes, quote_char, quote_string, quote_with};
+pub use unquoting::{EscapeError, EscapedValue, parse_escape, unquote};
 
 /// Returns the first `max_chars` characters of `text`. For a limit in bytes, use [`str::floor_char_boundary`].
 #[must_use]

@@ -1,8 +1,8 @@
-//! Go's number, character and string literals. Functions that convert strings to numbers use the same syntax.
+//! Go's number and character literals. Functions that convert strings to numbers use the same syntax.
 
 use std::borrow::Cow;
 
-use tricord_model::text::quote;
+use tricord_model::text::{EscapedValue, parse_escape, quote};
 
 use crate::dialect::ErrorStyle;
 use crate::pattern::CompiledPattern;
@@ -110,38 +110,14 @@ fn parse_hex_float(digits: &str) -> Option<f64> {
     Some(mantissa as f64 * 2f64.powi(shift))
 }
 
-/// Returns the bytes of a quoted or raw string literal. `source` includes the quotes.
-pub(crate) fn parse_string(source: &str) -> Result<Vec<u8>, String> {
-    let inner = &source[1..source.len() - 1];
-    if source.starts_with('`') {
-        return Ok(inner.bytes().filter(|&byte| byte != b'\r').collect());
-    }
-    let mut out = Vec::with_capacity(inner.len());
-    let mut rest = inner;
-    while let Some(offset) = rest.find('\\') {
-        out.extend_from_slice(&rest.as_bytes()[..offset]);
-        let (value, is_byte, after) = parse_escape(&rest[offset + 1..], '"').ok_or("invalid syntax")?;
-        match (u8::try_from(value), char::from_u32(value)) {
-            (Ok(byte), _) if is_byte => out.push(byte),
-            (_, Some(character)) => {
-                out.extend_from_slice(character.encode_utf8(&mut [0; 4]).as_bytes());
-            }
-            _ => return Err("invalid syntax".into()),
-        }
-        rest = after;
-    }
-    out.extend_from_slice(rest.as_bytes());
-    Ok(out)
-}
-
 /// Parses a character literal, which evaluates to its code point.
 pub(crate) fn parse_char(source: &str) -> Result<Literal, String> {
     let inner = &source[1..source.len() - 1];
     let (value, rest) = match inner.strip_prefix('\\') {
-        Some(escaped) => {
-            let (value, _, rest) = parse_escape(escaped, '\'').ok_or("invalid syntax")?;
-            (value, rest)
-        }
+        Some(escaped) => match parse_escape(escaped, '\'').map_err(|_| "invalid syntax")? {
+            (EscapedValue::Byte(byte), rest) => (u32::from(byte), rest),
+            (EscapedValue::Char(character), rest) => (u32::from(character), rest),
+        },
         None => {
             let first = inner.chars().next().ok_or("invalid syntax")?;
             (u32::from(first), &inner[first.len_utf8()..])
@@ -154,50 +130,9 @@ pub(crate) fn parse_char(source: &str) -> Result<Literal, String> {
     }
 }
 
-/// Parses the escape sequence after a backslash. Returns its value, whether the value is a byte instead of a
-/// code point, and the remaining text.
-fn parse_escape(text: &str, quote: char) -> Option<(u32, bool, &str)> {
-    let first = text.chars().next()?;
-    let (skipped, digits, base) = match first {
-        'a' => return Some((7, true, &text[1..])),
-        'b' => return Some((8, true, &text[1..])),
-        'f' => return Some((12, true, &text[1..])),
-        'n' => return Some((10, true, &text[1..])),
-        'r' => return Some((13, true, &text[1..])),
-        't' => return Some((9, true, &text[1..])),
-        'v' => return Some((11, true, &text[1..])),
-        '\\' => return Some((92, true, &text[1..])),
-        _ if first == quote => return Some((first.into(), true, &text[1..])),
-        '0'..='7' => (0, 3, 8),
-        'x' => (1, 2, 16),
-        'u' => (1, 4, 16),
-        'U' => (1, 8, 16),
-        _ => return None,
-    };
-    let end = skipped + digits;
-    let digit_text = text.get(skipped..end).filter(|digits| !digits.starts_with('+'))?;
-    let value = u32::from_str_radix(digit_text, base).ok()?;
-    let is_byte = !matches!(first, 'u' | 'U');
-    let is_valid = if is_byte { value < 256 } else { char::from_u32(value).is_some() };
-    is_valid.then(|| (value, is_byte, &text[end..]))
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn parses_go_escapes() {
-        assert_eq!(
-            parse_string(r#""a\tb\\\"\x41\101\u00e9\U0001F600""#).as_deref(),
-            Ok("a\tb\\\"AAé😀".as_bytes())
-        );
-        assert_eq!(parse_string(r#""\xff""#).as_deref(), Ok(&[0xff][..]));
-        assert_eq!(parse_string("`a\\n\r`").as_deref(), Ok(&b"a\\n"[..]));
-        for invalid in [r#""\'""#, r#""\q""#, r#""\x4""#, r#""\400""#, r#""\ud800""#] {
-            assert_eq!(parse_string(invalid), Err("invalid syntax".into()), "{invalid}");
-        }
-    }
 
     #[test]
     fn parses_go_floats() {

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeMap;
 
-use tricord_model::text::quote;
+use tricord_model::text::{quote, unquote};
 
 use crate::ast::{
     ControlBlock, NodeList, Operand, OperandKind, ParsedTemplate, Pipeline, PipelineCommand, TemplateCall,
@@ -226,7 +226,7 @@ impl<'t, D: Dialect> TemplateParser<'t, D> {
         let token = self.take_non_space();
         match token.kind {
             TokenKind::QuotedString | TokenKind::RawString => {
-                let name = literal::parse_string(token.text).map_err(|reason| self.error(&reason))?;
+                let name = unquote(token.text).ok_or_else(|| self.error("invalid syntax"))?;
                 Ok(String::from_utf8_lossy(&name).into())
             }
             _ => Err(self.unexpected(token, context)),
@@ -484,7 +484,7 @@ impl<'t, D: Dialect> TemplateParser<'t, D> {
                 constant(literal::parse_char(token.text).map_err(|reason| self.error(&reason))?)
             }
             TokenKind::QuotedString | TokenKind::RawString => {
-                let text = literal::parse_string(token.text).map_err(|reason| self.error(&reason))?;
+                let text = unquote(token.text).ok_or_else(|| self.error("invalid syntax"))?;
                 constant(Literal::Text(text.into()))
             }
             TokenKind::Variable if self.variables.iter().any(|existing| **existing == *token.text) => {

@@ -1,6 +1,7 @@
 //! Scans and converts number, duration, byte size and string literals.
 
 use tricord_model::duration::{parse_go_duration_ns, parse_prometheus_duration_ms};
+use tricord_model::text::{EscapeError, parse_escape};
 use tricord_model::time_units::NANOS_PER_MS;
 
 use crate::print::quoted as quote;
@@ -171,65 +172,24 @@ pub(super) fn scan_raw_string(text: &str) -> Result<(String, usize), String> {
 /// the literal.
 pub(super) fn scan_quoted_string(text: &str, quote: char) -> Result<(String, usize), String> {
     let mut out = Vec::new();
-    let mut chars = text.char_indices().skip(1);
-    while let Some((offset, c)) = chars.next() {
+    let mut chars = text[1..].chars();
+    while let Some(c) = chars.next() {
         match c {
             '\n' => break,
             '\\' => {
-                let rest = &text[offset + 1..];
-                let consumed = decode_escape(rest, quote, &mut out)?;
-                for _ in 0..consumed {
-                    chars.next();
-                }
+                let (value, rest) = parse_escape(chars.as_str(), quote).map_err(|error| match error {
+                    EscapeError::Syntax => "invalid char escape",
+                    EscapeError::Range => "invalid syntax",
+                })?;
+                value.append_to(&mut out);
+                chars = rest.chars();
             }
             c if c == quote => {
                 // Ingestion replaces invalid UTF-8 in log lines in the same way.
-                return Ok((String::from_utf8_lossy(&out).into_owned(), offset + 1));
+                return Ok((String::from_utf8_lossy(&out).into_owned(), text.len() - chars.as_str().len()));
             }
             c => out.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes()),
         }
     }
     Err("literal not terminated".to_owned())
-}
-
-/// Decodes the escape sequence in `text`, which starts after the backslash, and appends its value to `out`.
-/// Returns the number of characters consumed.
-fn decode_escape(text: &str, quote: char, out: &mut Vec<u8>) -> Result<usize, String> {
-    let invalid = || "invalid char escape".to_owned();
-    let first = text.chars().next().ok_or_else(invalid)?;
-    let (skipped, digits, base) = match first {
-        'a' => return Ok(push_simple_escape(7, out)),
-        'b' => return Ok(push_simple_escape(8, out)),
-        'f' => return Ok(push_simple_escape(12, out)),
-        'n' => return Ok(push_simple_escape(b'\n', out)),
-        'r' => return Ok(push_simple_escape(b'\r', out)),
-        't' => return Ok(push_simple_escape(b'\t', out)),
-        'v' => return Ok(push_simple_escape(11, out)),
-        '\\' => return Ok(push_simple_escape(b'\\', out)),
-        c if c == quote => return Ok(push_simple_escape(c as u8, out)),
-        '0'..='7' => (0, 3, 8),
-        'x' => (1, 2, 16),
-        'u' => (1, 4, 16),
-        'U' => (1, 8, 16),
-        _ => return Err(invalid()),
-    };
-    let mut value = 0u32;
-    for digit_index in 0..digits {
-        let digit =
-            text.chars().nth(skipped + digit_index).and_then(|c| c.to_digit(base)).ok_or_else(invalid)?;
-        value = value.wrapping_mul(base) + digit;
-    }
-    let parse_error = || "invalid syntax".to_owned();
-    if matches!(first, 'u' | 'U') {
-        let c = char::from_u32(value).ok_or_else(parse_error)?;
-        out.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes());
-    } else {
-        out.push(u8::try_from(value).map_err(|_| parse_error())?);
-    }
-    Ok(skipped + digits)
-}
-
-fn push_simple_escape(byte: u8, out: &mut Vec<u8>) -> usize {
-    out.push(byte);
-    1
 }

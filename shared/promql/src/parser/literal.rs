@@ -1,7 +1,7 @@
 //! Converts number, duration and string literals to their values.
 
 use tricord_model::duration::parse_prometheus_duration_ms;
-use tricord_model::text::{quote, quote_bytes};
+use tricord_model::text::{quote, quote_bytes, unquote};
 
 use super::{ParseResult, Parser};
 use crate::ast::{NumberLiteral, Pos};
@@ -23,8 +23,9 @@ impl Parser<'_> {
     /// Returns the value of a string token. Invalid UTF-8 is recorded and rejected later, because the error
     /// message depends on how the string is used.
     pub(super) fn unquote(&mut self, token: Token) -> String {
-        let text = self.text(token.pos);
-        match String::from_utf8(unquote(text)) {
+        // The lexer has already validated the escape sequences.
+        let bytes = unquote(self.text(token.pos)).unwrap_or_default();
+        match String::from_utf8(bytes) {
             Ok(value) => value,
             Err(invalid) => {
                 self.invalid_strings.push((token.pos, quote_bytes(invalid.as_bytes())));
@@ -78,62 +79,4 @@ fn underscores_separate_digits(text: &str) -> bool {
 /// Parses a duration such as `1h30m` into seconds.
 fn parse_seconds(text: &str) -> Result<f64, String> {
     parse_prometheus_duration_ms(text).map(|ms| ms as f64 / 1000.0).map_err(|error| error.to_string())
-}
-
-/// Removes the quotes from a string literal and resolves its escapes, which the lexer has already validated.
-fn unquote(text: &str) -> Vec<u8> {
-    let mut chars = text.chars();
-    let quote = chars.next();
-    chars.next_back();
-    let inner = chars.as_str();
-    if quote == Some('`') {
-        // Go drops carriage returns from raw strings.
-        return inner.bytes().filter(|b| *b != b'\r').collect();
-    }
-    let mut out = Vec::with_capacity(inner.len());
-    let mut chars = inner.chars();
-    let mut buffer = [0; 4];
-    while let Some(c) = chars.next() {
-        if c != '\\' {
-            out.extend_from_slice(c.encode_utf8(&mut buffer).as_bytes());
-            continue;
-        }
-        let Some(escaped) = chars.next() else { break };
-        let (digits, base) = match escaped {
-            'x' => (2, 16),
-            'u' => (4, 16),
-            'U' => (8, 16),
-            '0'..='7' => (2, 8),
-            _ => {
-                out.push(simple_escape_byte(escaped));
-                continue;
-            }
-        };
-        let mut value = escaped.to_digit(8).filter(|_| base == 8).unwrap_or(0);
-        for digit in chars.by_ref().take(digits) {
-            value = value.wrapping_mul(base).wrapping_add(digit.to_digit(base).unwrap_or(0));
-        }
-        match escaped {
-            'u' | 'U' => {
-                let c = char::from_u32(value).unwrap_or(char::REPLACEMENT_CHARACTER);
-                out.extend_from_slice(c.encode_utf8(&mut buffer).as_bytes());
-            }
-            _ => out.push(value as u8),
-        }
-    }
-    out
-}
-
-fn simple_escape_byte(escaped: char) -> u8 {
-    match escaped {
-        'a' => 7,
-        'b' => 8,
-        'f' => 12,
-        'n' => b'\n',
-        'r' => b'\r',
-        't' => b'\t',
-        'v' => 11,
-        // A backslash or a quote.
-        other => other as u8,
-    }
 }
