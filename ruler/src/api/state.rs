@@ -10,6 +10,7 @@ use std::time::Duration;
 use axum::http::{HeaderMap, StatusCode};
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
+use tricord_model::text::float_e;
 use tricord_model::{Labels, Matcher, Tenant, format_timestamp, with_regex_budget};
 use tricord_promql::parser::parse_selector;
 use tricord_rules::{Alert, AlertState, GroupSchedule, Rule, RuleGroup, RuleHealth, RuleState};
@@ -382,7 +383,7 @@ fn render_alert((labels, alert): (&Labels, &Alert)) -> Value {
         "annotations": alert.annotations,
         "state": alert.state.as_str(),
         "activeAt": format_timestamp(alert.active_since_ms),
-        "value": format_go_float(alert.value),
+        "value": float_e(alert.value),
     });
     if let Some(since_ms) = alert.keep_firing_since_ms {
         rendered["keepFiringSince"] = json!(format_timestamp(since_ms));
@@ -414,22 +415,4 @@ fn json_seconds(ms: i64) -> Value {
 /// Returns the `group_next_token` that identifies a group.
 fn page_token(key: &GroupKey) -> String {
     hex::encode(Sha256::digest(key.to_string()))
-}
-
-/// Formats a float in Go's exponent notation, such as `1e+00`.
-fn format_go_float(value: f64) -> String {
-    if !value.is_finite() {
-        let sign = if value.is_nan() {
-            ""
-        } else if value > 0.0 {
-            "+"
-        } else {
-            "-"
-        };
-        return format!("{sign}{}", if value.is_nan() { "NaN" } else { "Inf" });
-    }
-    let text = format!("{value:e}");
-    let Some((digits, exponent)) = text.split_once('e') else { return text };
-    let (sign, exponent) = exponent.strip_prefix('-').map_or(('+', exponent), |exponent| ('-', exponent));
-    format!("{digits}e{sign}{exponent:0>2}")
 }

@@ -9,7 +9,7 @@ use std::fmt::Write as _;
 
 pub use encoding::{InvalidText, decode_text, decode_text_as};
 use go::non_finite_name;
-pub use go::{float_g, float_g2};
+pub use go::{float_e, float_g, float_g2};
 pub use quoting::{is_printable, quote, quote_bytes, quote_char, quote_string, quote_with};
 pub use unquoting::{EscapeError, EscapedValue, parse_escape, unquote};
 
@@ -29,20 +29,7 @@ pub fn format_float(value: f64) -> String {
 
 /// Formats a float in Go's default format, which uses an exponent for very small and very large values.
 pub fn format_short_float(value: f64) -> String {
-    if let Some(text) = non_finite_name(value) {
-        return text.to_owned();
-    }
-    let magnitude = value.abs();
-    if value == 0.0 || (1e-4..1e21).contains(&magnitude) {
-        return format!("{value}");
-    }
-    let text = format!("{value:e}");
-    let (digits, exponent) = text.split_once('e').unwrap_or((&text, "0"));
-    let (sign, exponent) = match exponent.strip_prefix('-') {
-        Some(rest) => ('-', rest),
-        None => ('+', exponent),
-    };
-    format!("{digits}e{sign}{exponent:0>2}")
+    if value == 0.0 || (1e-4..1e21).contains(&value.abs()) { format!("{value}") } else { float_e(value) }
 }
 
 /// Formats a duration in milliseconds, for example as `1h30m`. Years and weeks are used only if they divide

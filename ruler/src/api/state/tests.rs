@@ -85,18 +85,3 @@ fn warns_only_about_alerting_rules_without_a_result() {
     let warning = unknown_alerts_warning(&[evaluated(), group_view("g2")]).unwrap();
     assert!(warning.starts_with("alerts may be missing: 1 of"), "{warning}");
 }
-
-#[test]
-fn formats_floats_like_go() {
-    for (value, text) in [
-        (1.0, "1e+00"),
-        (0.0, "0e+00"),
-        (-0.00125, "-1.25e-03"),
-        (1.5e120, "1.5e+120"),
-        (f64::INFINITY, "+Inf"),
-        (f64::NEG_INFINITY, "-Inf"),
-        (f64::NAN, "NaN"),
-    ] {
-        assert_eq!(format_go_float(value), text);
-    }
-}

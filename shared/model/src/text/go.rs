@@ -20,6 +20,16 @@ pub fn float_g(value: f64) -> String {
     if (-4..6).contains(&exponent) { format!("{value}") } else { with_exponent(mantissa, exponent) }
 }
 
+/// Formats `value` like Go's `%e`, with the fewest digits that round-trip: `1e+00`.
+pub fn float_e(value: f64) -> String {
+    if let Some(text) = non_finite_name(value) {
+        return text.to_owned();
+    }
+    let scientific = format!("{value:e}");
+    let Some((mantissa, exponent)) = scientific.split_once('e') else { return scientific };
+    with_exponent(mantissa, exponent.parse().unwrap_or(0))
+}
+
 fn with_exponent(mantissa: &str, exponent: i32) -> String {
     let sign = if exponent < 0 { '-' } else { '+' };
     format!("{mantissa}e{sign}{:02}", exponent.unsigned_abs())
@@ -65,5 +75,20 @@ mod tests {
         }
         assert_eq!(format_float(1e21), "1000000000000000000000");
         assert_eq!((float_g2(0.012_345), float_g2(1234.0)), ("0.012".to_owned(), "1.2e+03".to_owned()));
+    }
+
+    #[test]
+    fn formats_floats_with_an_exponent() {
+        for (value, text) in [
+            (1.0, "1e+00"),
+            (0.0, "0e+00"),
+            (-0.00125, "-1.25e-03"),
+            (1.5e120, "1.5e+120"),
+            (f64::INFINITY, "+Inf"),
+            (f64::NEG_INFINITY, "-Inf"),
+            (f64::NAN, "NaN"),
+        ] {
+            assert_eq!(float_e(value), text);
+        }
     }
 }

@@ -7,6 +7,7 @@ use opentelemetry_proto::tonic::metrics::v1 as pb;
 use opentelemetry_proto::tonic::metrics::v1::{
     ExponentialHistogramDataPoint, HistogramDataPoint, NumberDataPoint, SummaryDataPoint, number_data_point,
 };
+use tricord_model::text::format_float;
 use tricord_model::{
     Exemplar, FloatHistogram, STALE_NAN, Sample, SampleValue, SeriesBatch, SeriesData, SlowPath,
 };
@@ -184,7 +185,7 @@ impl MetricTranslator<'_> {
         let finite_buckets: Vec<(String, f64, Vec<Exemplar>)> = finite
             .map(|(bound, count)| {
                 cumulative_count = cumulative_count.saturating_add(count);
-                (format_label_float(*bound), cumulative_count as f64, take_exemplars_up_to(*bound))
+                (format_float(*bound), cumulative_count as f64, take_exemplars_up_to(*bound))
             })
             .collect();
 
@@ -212,7 +213,7 @@ impl MetricTranslator<'_> {
         let totals =
             [SeriesPoint::float("_sum", point.sum), SeriesPoint::float("_count", point.count as f64)];
         let quantile_values: Vec<_> =
-            point.quantile_values.iter().map(|q| (format_label_float(q.quantile), q.value)).collect();
+            point.quantile_values.iter().map(|q| (format_float(q.quantile), q.value)).collect();
         let quantiles = quantile_values.iter().map(|(quantile, value)| SeriesPoint {
             label: Some(("quantile", quantile)),
             ..SeriesPoint::float("", *value)
@@ -340,14 +341,6 @@ fn convert_exemplar(source: &pb::Exemplar, time_ns: u64) -> Option<Exemplar> {
 
     let t_ms = ns_to_ms(if source.time_unix_nano == 0 { time_ns } else { source.time_unix_nano });
     Some(Exemplar { labels: pairs.to_labels(), t_ms, value })
-}
-
-/// Formats the value of an `le` or `quantile` label.
-fn format_label_float(value: f64) -> String {
-    if value.is_infinite() {
-        return if value > 0.0 { "+Inf" } else { "-Inf" }.to_owned();
-    }
-    value.to_string()
 }
 
 pub(in crate::translate) fn ns_to_ms(ns: u64) -> i64 {
