@@ -1,7 +1,7 @@
 //! Escaping for Go string literals, HTML, JavaScript and URL queries.
 
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_encode};
-use tricord_model::text::is_printable;
+use tricord_model::text::{is_printable, quote_bytes};
 
 use crate::text::to_str_lossy;
 
@@ -56,4 +56,30 @@ pub fn escape_query(text: &[u8]) -> Vec<u8> {
         out.extend(chunk.bytes().map(|byte| if byte == b' ' { b'+' } else { byte }));
     }
     out
+}
+
+/// Decodes a query parameter, as Go's `url.QueryUnescape` does.
+///
+/// # Errors
+/// Go's message for an invalid escape, which the `percent-encoding` crate would accept.
+pub fn unescape_query(text: &[u8]) -> Result<Vec<u8>, String> {
+    let mut out = Vec::with_capacity(text.len());
+    let mut offset = 0;
+    while let Some(&byte) = text.get(offset) {
+        match byte {
+            b'%' => {
+                let digit = |offset: usize| text.get(offset).and_then(|&byte| char::from(byte).to_digit(16));
+                let (Some(high), Some(low)) = (digit(offset + 1), digit(offset + 2)) else {
+                    let escape = &text[offset..text.len().min(offset + 3)];
+                    return Err(format!("invalid URL escape {}", quote_bytes(escape)));
+                };
+                out.push((high * 16 + low) as u8);
+                offset += 2;
+            }
+            b'+' => out.push(b' '),
+            _ => out.push(byte),
+        }
+        offset += 1;
+    }
+    Ok(out)
 }

@@ -4,9 +4,9 @@ use base64::Engine as _;
 use base64::engine::general_purpose::URL_SAFE;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
-use percent_encoding::percent_decode;
 use tricord_template::dialect::ParameterType::{Any, Named, Text, Time};
 use tricord_template::dialect::{FunctionArgs, FunctionResult};
+use tricord_template::escape::unescape_query;
 use tricord_template::text::to_str_lossy;
 use tricord_template::time::{self, GoTime};
 use tricord_template::to_title_case;
@@ -108,17 +108,6 @@ fn parse_time(args: &FunctionArgs<'_>) -> Result<GoTime, String> {
     let (layout, text) = (to_str_lossy(args.text(0)), to_str_lossy(args.text(1)));
     time::parse(&layout, &text, &TimeZone::UTC)
         .ok_or_else(|| format!("cannot parse time {text:?} as {layout:?}"))
-}
-
-/// Decodes a query parameter, as Go's `url.QueryUnescape` does.
-fn unescape_query(text: &[u8]) -> Result<Vec<u8>, String> {
-    for escape in text.split(|&byte| byte == b'%').skip(1) {
-        if !escape.get(..2).is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit)) {
-            return Err(format!("invalid URL escape \"%{}\"", to_str_lossy(&escape[..escape.len().min(2)])));
-        }
-    }
-    let with_spaces: Vec<u8> = text.iter().map(|&byte| if byte == b'+' { b' ' } else { byte }).collect();
-    Ok(percent_decode(&with_spaces).collect())
 }
 
 fn build_dict<'a>(env: &Env<'a>, args: FunctionArgs<'a>) -> FunctionResult<'a> {

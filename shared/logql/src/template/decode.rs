@@ -1,31 +1,7 @@
-//! URL and base64 decoding with Go's errors.
+//! Base64 decoding with Go's errors.
 //!
-//! These are hand-written because the errors are visible in query results. The `percent-encoding` crate
-//! accepts invalid escapes, and the `base64` crate rejects newlines and reports different offsets.
-
-use tricord_model::text::quote_bytes;
-
-pub(super) fn url_decode(text: &[u8]) -> Result<Vec<u8>, String> {
-    let mut out = Vec::with_capacity(text.len());
-    let mut offset = 0;
-    while let Some(&byte) = text.get(offset) {
-        match byte {
-            b'%' => {
-                let digit = |offset: usize| text.get(offset).and_then(|&byte| char::from(byte).to_digit(16));
-                let (Some(high), Some(low)) = (digit(offset + 1), digit(offset + 2)) else {
-                    let escape = &text[offset..text.len().min(offset + 3)];
-                    return Err(format!("invalid URL escape {}", quote_bytes(escape)));
-                };
-                out.push((high * 16 + low) as u8);
-                offset += 2;
-            }
-            b'+' => out.push(b' '),
-            _ => out.push(byte),
-        }
-        offset += 1;
-    }
-    Ok(out)
-}
+//! This is hand-written because the errors are visible in query results. The `base64` crate rejects newlines
+//! and reports different offsets.
 
 const BASE64_ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
 
