@@ -277,8 +277,8 @@ fn rule_key(key: &GroupKey) -> RuleKey {
 
 #[async_trait::async_trait]
 impl GroupStore for ClusterGroupStore {
-    async fn all(&self) -> Result<Arc<GroupSet>, GroupStoreError> {
-        Ok(Arc::clone(&self.all.borrow()))
+    fn all(&self) -> Arc<GroupSet> {
+        Arc::clone(&self.all.borrow())
     }
 
     async fn refresh_for_read(&self) {
@@ -348,10 +348,6 @@ impl GroupStore for ClusterGroupStore {
 
         // The next read must see the change.
         self.refresh().await.map_err(|error| GroupStoreError::Unavailable(error.message))
-    }
-
-    fn is_writable(&self) -> bool {
-        true
     }
 }
 

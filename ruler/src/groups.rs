@@ -55,7 +55,7 @@ pub struct GroupSet {
     pub groups: GroupMap,
 }
 
-/// An error from reading or changing rule groups.
+/// An error from changing a rule group.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum GroupStoreError {
     /// The group cannot be changed through the API.
@@ -76,10 +76,7 @@ pub enum GroupStoreError {
 #[async_trait::async_trait]
 pub trait GroupStore: Send + Sync + 'static {
     /// Returns a snapshot of all groups. The ruler calls this every second, so it must be cheap.
-    ///
-    /// # Errors
-    /// [`GroupStoreError::Unavailable`]. The ruler then keeps evaluating its current groups.
-    async fn all(&self) -> Result<Arc<GroupSet>, GroupStoreError>;
+    fn all(&self) -> Arc<GroupSet>;
 
     /// Makes `all` reflect the changes that any process has acknowledged, unless the store is unavailable.
     async fn refresh_for_read(&self) {}
@@ -121,10 +118,4 @@ pub trait GroupStore: Send + Sync + 'static {
         group: Option<RuleGroup>,
         precondition: &Precondition,
     ) -> Result<(), GroupStoreError>;
-
-    /// Returns whether `put` is supported. The API exposes this, so that clients know whether to offer
-    /// editing.
-    fn is_writable(&self) -> bool {
-        false
-    }
 }

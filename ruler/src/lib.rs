@@ -238,46 +238,41 @@ impl Ruler {
 
             let count = running.len();
             running.retain(|_, runner| !runner.is_closed());
-            match self.context.groups.all().await {
-                Ok(set) if revision != Some(set.revision) || running.len() != count => {
-                    revision = Some(set.revision);
-                    self.context.update_scheduled_metrics(&set.groups);
-                    running.retain(|key, runner| {
-                        let still_exists = set.groups.contains_key(key);
-                        if !still_exists {
-                            runner.send_replace(None);
-                        }
-                        still_exists
-                    });
-
-                    for (key, group) in &set.groups {
-                        if let Some(runner) = running.get(key) {
-                            runner.send_if_modified(|current| {
-                                let has_changed = current.as_ref() != Some(group);
-                                if has_changed {
-                                    *current = Some(Arc::clone(group));
-                                }
-                                has_changed
-                            });
-                            continue;
-                        }
-
-                        let (sender, definition) = watch::channel(Some(Arc::clone(group)));
-                        let runner = GroupRunner::new(
-                            self.context.clone(),
-                            self.enricher.clone(),
-                            self.notifier.clone(),
-                            key.clone(),
-                            definition,
-                            shutdown.clone(),
-                        );
-                        runners.spawn(runner.run());
-                        running.insert(key.clone(), sender);
+            let set = self.context.groups.all();
+            if revision != Some(set.revision) || running.len() != count {
+                revision = Some(set.revision);
+                self.context.update_scheduled_metrics(&set.groups);
+                running.retain(|key, runner| {
+                    let still_exists = set.groups.contains_key(key);
+                    if !still_exists {
+                        runner.send_replace(None);
                     }
-                }
-                Ok(_) => {}
-                Err(error) => {
-                    tracing::debug!(%error, "failed to read rule groups; keeping the current groups")
+                    still_exists
+                });
+
+                for (key, group) in &set.groups {
+                    if let Some(runner) = running.get(key) {
+                        runner.send_if_modified(|current| {
+                            let has_changed = current.as_ref() != Some(group);
+                            if has_changed {
+                                *current = Some(Arc::clone(group));
+                            }
+                            has_changed
+                        });
+                        continue;
+                    }
+
+                    let (sender, definition) = watch::channel(Some(Arc::clone(group)));
+                    let runner = GroupRunner::new(
+                        self.context.clone(),
+                        self.enricher.clone(),
+                        self.notifier.clone(),
+                        key.clone(),
+                        definition,
+                        shutdown.clone(),
+                    );
+                    runners.spawn(runner.run());
+                    running.insert(key.clone(), sender);
                 }
             }
 

@@ -121,8 +121,7 @@ impl GroupEvaluator {
         let range_ms = end_ms - MIN_LOOKBACK_MS.saturating_add(schedule.interval_ms())..end_ms;
         let series = self.read_samples(COMPLETED_METRIC, matchers, range_ms).await?;
 
-        let set =
-            self.context.groups.all().await.map_err(|error| BackendError::Transient(error.to_string()))?;
+        let set = self.context.groups.all();
         let removed = series.iter().filter(|(labels, _)| {
             let namespace = labels.get("namespace").unwrap_or_default().to_owned();
             !set.groups.contains_key(&GroupKey { namespace, ..self.key.clone() })

@@ -74,7 +74,7 @@ pub(crate) async fn expire_orphaned_tables(context: &RulerContext) {
     tokio::time::sleep(EXPIRY_DELAY).await;
     loop {
         for tenant in context.scheduled.list_tenants().await.unwrap_or_default() {
-            let Ok(set) = context.groups.all().await else { break };
+            let set = context.groups.all();
             if set.groups.iter().any(|(key, group)| key.tenant == tenant && !group.scheduled_rules.is_empty())
             {
                 continue;
@@ -185,7 +185,7 @@ impl ScheduledGroupRunner<'_> {
         let tenant = self.tenant();
         let id = rule.id();
 
-        if self.tenant_rules().await?.iter().filter(|(_, other_id, _)| *other_id == id).count() > 1 {
+        if self.tenant_rules().iter().filter(|(_, other_id, _)| *other_id == id).count() > 1 {
             let other = match rule.rollup() {
                 Some(_) => "a roll-up with the same name",
                 None => "a SQL rule with the same sink and name",
@@ -275,8 +275,8 @@ impl ScheduledGroupRunner<'_> {
 
     /// Lists the IDs of the tenant's scheduled rules in order of their groups, each with whether it is in
     /// this group, and the retention of its table.
-    async fn tenant_rules(&self) -> Result<Vec<(bool, String, i64)>, String> {
-        let set = self.evaluator.context.groups.all().await.map_err(|error| error.to_string())?;
+    fn tenant_rules(&self) -> Vec<(bool, String, i64)> {
+        let set = self.evaluator.context.groups.all();
         let mut rules = Vec::new();
         for (key, group) in set.groups.iter().filter(|(key, _)| key.tenant == *self.tenant()) {
             rules.extend(
@@ -286,7 +286,7 @@ impl ScheduledGroupRunner<'_> {
                     .map(|rule| (*key == self.evaluator.key, rule.id(), table_retention_ms(rule))),
             );
         }
-        Ok(rules)
+        rules
     }
 
     /// Applies the retention of all of the tenant's scheduled rules, if this is the tenant's first such
@@ -294,7 +294,7 @@ impl ScheduledGroupRunner<'_> {
     async fn remove_expired_periodically(&self) {
         tokio::time::sleep(EXPIRY_DELAY).await;
         loop {
-            let rules = self.tenant_rules().await.unwrap_or_default();
+            let rules = self.tenant_rules();
             // Without the lease, the list may lack new rules, whose results would be removed.
             if matches!(rules.first(), Some((true, ..))) && self.evaluator.has_lease() {
                 let backend = &self.evaluator.context.scheduled;

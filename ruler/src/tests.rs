@@ -229,8 +229,8 @@ impl StaticGroups {
 
 #[async_trait::async_trait]
 impl GroupStore for StaticGroups {
-    async fn all(&self) -> Result<Arc<GroupSet>, GroupStoreError> {
-        Ok(self.0.read().clone())
+    fn all(&self) -> Arc<GroupSet> {
+        self.0.read().clone()
     }
 
     fn lease(&self, _: &GroupKey) -> Option<Instant> {
@@ -250,10 +250,6 @@ impl GroupStore for StaticGroups {
         }
         self.set(groups);
         Ok(())
-    }
-
-    fn is_writable(&self) -> bool {
-        true
     }
 }
 

@@ -18,7 +18,7 @@ use tricord_metadata_client::{ClusterHandle, NodeAddress};
 use tricord_model::Tenant;
 use tricord_notifications::{Notifier, NotifierDeps, TenantConfig};
 use tricord_proxy::{Proxy, RuleRoutes};
-use tricord_ruler::{ClusterGroupStore, GroupStore, Ruler, RulerDeps};
+use tricord_ruler::{ClusterGroupStore, Ruler, RulerDeps};
 use tricord_ruler_backend::{
     Inspector, ProxyCorrelationBackend, ProxyNotificationBackend, ProxyQueryBackend, ProxyScheduledBackend,
 };
@@ -114,7 +114,7 @@ pub(super) fn start(
 
     start_inspection(process, &proxy, &ruler, &notifier, address);
 
-    let routes = proxy.router(RuleRoutes { router: ruler.routes(), is_editable: groups.is_writable() });
+    let routes = proxy.router(RuleRoutes { router: ruler.routes(), is_editable: true });
     let routes =
         routes.merge(setup.start_api(process, cluster, notifier, sender, groups.unusable_receivers()));
 

@@ -74,19 +74,9 @@ pub(super) fn routes() -> Router<Arc<RulerContext>> {
 type PlainTextError = (StatusCode, String);
 
 impl ConfigApi {
-    async fn all_groups(&self) -> Result<Arc<GroupSet>, PlainTextError> {
+    async fn all_groups(&self) -> Arc<GroupSet> {
         self.context.groups.refresh_for_read().await;
-        self.context.groups.all().await.map_err(store_error_response)
-    }
-
-    /// Returns a 404 with `text`. A read-only store uses a different message, so that clients do not offer
-    /// editing.
-    fn not_found(&self, text: &str) -> PlainTextError {
-        if self.context.groups.is_writable() {
-            (StatusCode::NOT_FOUND, format!("{text}\n"))
-        } else {
-            (StatusCode::NOT_FOUND, "not found; rule groups are read-only on this server\n".to_owned())
-        }
+        self.context.groups.all()
     }
 
     async fn set_group(
@@ -103,6 +93,10 @@ impl ConfigApi {
         let body = json!({ "status": "success", "data": null, "errorType": "", "error": "" });
         Ok((StatusCode::ACCEPTED, Json(body)).into_response())
     }
+}
+
+fn not_found(text: &str) -> PlainTextError {
+    (StatusCode::NOT_FOUND, format!("{text}\n"))
 }
 
 fn store_error_response(error: GroupStoreError) -> PlainTextError {
@@ -208,10 +202,10 @@ async fn list_groups(
     RawQuery(query): RawQuery,
     headers: HeaderMap,
 ) -> Result<Response, PlainTextError> {
-    let set = api.all_groups().await?;
+    let set = api.all_groups().await;
     let groups = groups_by_namespace(&set, &headers, None, query.as_deref())?;
     if groups.is_empty() && api.flavor == ApiFlavor::Loki {
-        Err(api.not_found(NO_GROUPS_FOUND))
+        Err(not_found(NO_GROUPS_FOUND))
     } else {
         yaml_response(&groups)
     }
@@ -223,9 +217,9 @@ async fn get_namespace(
     RawQuery(query): RawQuery,
     headers: HeaderMap,
 ) -> Result<Response, PlainTextError> {
-    let set = api.all_groups().await?;
+    let set = api.all_groups().await;
     let groups = groups_by_namespace(&set, &headers, Some(&namespace), query.as_deref())?;
-    if groups.is_empty() { Err(api.not_found(NO_GROUPS_FOUND)) } else { yaml_response(&groups) }
+    if groups.is_empty() { Err(not_found(NO_GROUPS_FOUND)) } else { yaml_response(&groups) }
 }
 
 async fn get_group(
@@ -234,12 +228,12 @@ async fn get_group(
     headers: HeaderMap,
 ) -> Result<Response, PlainTextError> {
     let key = GroupKey { tenant: request_tenant(&headers)?, namespace, name };
-    match api.all_groups().await?.groups.get(&key) {
+    match api.all_groups().await.groups.get(&key) {
         Some(group) => {
             let etag = [(header::ETAG, group_etag(group).to_string())];
             Ok((etag, yaml_response(&ListedGroup::new(group, &headers))?).into_response())
         }
-        None => Err(api.not_found(GROUP_NOT_FOUND)),
+        None => Err(not_found(GROUP_NOT_FOUND)),
     }
 }
 
@@ -290,7 +284,7 @@ async fn post_group(
     check_single_tenant(&group, &tenant).map_err(|error| (StatusCode::FORBIDDEN, format!("{error}\n")))?;
 
     let key = GroupKey { tenant, namespace, name: group.name.clone() };
-    if let Some(previous) = api.all_groups().await?.groups.get(&key) {
+    if let Some(previous) = api.all_groups().await.groups.get(&key) {
         group.inherit_languages(previous);
     }
     // If the group also contains PromQL or TraceQL, `parse_group` could not use LogQL as the default
@@ -308,10 +302,10 @@ async fn delete_group(
     headers: HeaderMap,
 ) -> Result<Response, PlainTextError> {
     let key = GroupKey { tenant: request_tenant(&headers)?, namespace, name };
-    if api.all_groups().await?.groups.contains_key(&key) {
+    if api.all_groups().await.groups.contains_key(&key) {
         api.set_group(key, None, &headers).await
     } else {
-        Err(api.not_found(GROUP_NOT_FOUND))
+        Err(not_found(GROUP_NOT_FOUND))
     }
 }
 
@@ -321,9 +315,9 @@ async fn delete_namespace(
     headers: HeaderMap,
 ) -> Result<Response, PlainTextError> {
     let tenant = request_tenant(&headers)?;
-    let set = api.all_groups().await?;
+    let set = api.all_groups().await;
     let is_wanted = |key: &&GroupKey| key.tenant == tenant && key.namespace == namespace;
-    let mut response = Err(api.not_found(NO_GROUPS_FOUND));
+    let mut response = Err(not_found(NO_GROUPS_FOUND));
     for key in set.groups.keys().filter(is_wanted) {
         response = Ok(api.set_group(key.clone(), None, &headers).await?);
     }

@@ -72,10 +72,7 @@ pub(super) async fn collect_groups(
         return Err(ApiError::new(StatusCode::SERVICE_UNAVAILABLE, peer_groups.failures.join("; ")));
     }
 
-    let group_set = context.groups.all().await;
-    let group_set =
-        group_set.map_err(|error| ApiError::new(StatusCode::SERVICE_UNAVAILABLE, error.to_string()))?;
-
+    let group_set = context.groups.all();
     let settings = context.settings();
     let mut groups = Vec::new();
     for (key, group) in group_set.groups.iter().filter(|(key, _)| tenants.contains(&key.tenant)) {

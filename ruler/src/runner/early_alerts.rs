@@ -78,7 +78,7 @@ impl ActiveGroup {
 
         let group = Arc::clone(self.state.group());
         let mut queries = Vec::new();
-        for rule_index in select_rules(evaluator, &group).await {
+        for rule_index in select_rules(evaluator, &group) {
             queries.push(query_rule(evaluator, &group, rule_index, grid));
         }
         let started = Instant::now();
@@ -132,12 +132,12 @@ impl ActiveGroup {
 
 /// Returns the indexes of the rules that can be evaluated early. The results of other rules wait for the member too, so
 /// a rule that reads them would see outdated samples.
-async fn select_rules(evaluator: &GroupEvaluator, group: &RuleGroup) -> Vec<usize> {
+fn select_rules(evaluator: &GroupEvaluator, group: &RuleGroup) -> Vec<usize> {
     let tenants = evaluator.tenants(group).unwrap_or_default();
     if evaluator.key.is_provided() || !evaluator.context.queries.is_federated(&tenants) {
         return Vec::new();
     }
-    let Ok(set) = evaluator.context.groups.all().await else { return Vec::new() };
+    let set = evaluator.context.groups.all();
 
     let mut recorded: Vec<&str> = Vec::new();
     for (_, other) in set.groups.iter().filter(|(key, _)| tenants.contains(&key.tenant)) {

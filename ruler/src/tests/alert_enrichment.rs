@@ -22,7 +22,7 @@ async fn evaluate_and_notify_at(
     assignments: &mut IncidentAssignments,
     time_ms: i64,
 ) -> Vec<Notification> {
-    let group = ruler.context.groups.all().await.unwrap().groups[key].clone();
+    let group = ruler.context.groups.all().groups[key].clone();
     let evaluator =
         GroupEvaluator { context: ruler.context.clone(), metrics: GroupMetrics::default(), key: key.clone() };
     let mut state = Arc::new(GroupState::new(group.clone(), ruler.context.settings()));
@@ -71,7 +71,7 @@ async fn alerts_get_incident_labels_and_hints() {
 async fn only_firing_alerts_have_log_lines() {
     let config = Config { log_lines: 1, ..Config::default() };
     let (ruler, .., key) = ruler_with(&config, "name: g\nrules: [{alert: Down, expr: up == 0}]\n");
-    let group = ruler.context.groups.all().await.unwrap().groups[&key].clone();
+    let group = ruler.context.groups.all().groups[&key].clone();
     let evaluator = GroupEvaluator { context: ruler.context.clone(), metrics: GroupMetrics::default(), key };
     let dependencies = RuleDependencies::from_group(&group);
     let settings = ruler.context.settings();
