@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::{Duration, Instant};
 
 use parking_lot::{Mutex, RwLock};
+use tokio::task::JoinHandle;
 use tricord_alertmanager::{AlertSender, QueueOptions};
 use tricord_metadata_client::Precondition;
 use tricord_model::{Labels, Sample, SeriesPoints, Tenant};
@@ -25,6 +26,7 @@ use crate::evaluation::{COMPLETED_METRIC, EvaluationProgress, GroupEvaluator};
 use crate::late_data::ledger::Ledger;
 use crate::late_data::recount::{Recount, Totals};
 use crate::metrics::GroupMetrics;
+use crate::recover::RecoveredGroup;
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 const DOWN_ALERT_GROUP: &str =
@@ -253,31 +255,88 @@ impl GroupStore for StaticGroups {
     }
 }
 
-/// Creates a ruler with one group. The series `up` is 0 from five minutes ago until two minutes from now.
-fn ruler(group: &str) -> (Ruler, Arc<MemoryBackend>, Arc<StaticGroups>, GroupKey) {
-    ruler_with(&Config::default(), group)
+/// A ruler with one group. The series `up` is 0 from five minutes ago until two minutes from now.
+struct Fixture {
+    ruler: Ruler,
+    backend: Arc<MemoryBackend>,
+    groups: Arc<StaticGroups>,
+    evaluator: GroupEvaluator,
+    schedule: GroupSchedule,
 }
 
-fn ruler_with(config: &Config, group: &str) -> (Ruler, Arc<MemoryBackend>, Arc<StaticGroups>, GroupKey) {
-    let backend = Arc::new(MemoryBackend::default());
-    let now_s = now_ms() / 1000;
-    let up = (now_s - 300..now_s + 120).map(|second| Sample::float(second * 1000, 0.0)).collect();
-    backend.series.lock().insert(&Labels::from_pairs([("__name__", "up"), ("job", "shop")]), &up);
-    let groups = Arc::new(StaticGroups::default());
-    let group = Arc::new(RuleGroup::parse(group).unwrap());
-    let key = GroupKey { tenant: Tenant::default(), namespace: "file".to_owned(), name: group.name.clone() };
-    groups.set(BTreeMap::from([(key.clone(), group)]));
-    let metrics = tricord_runtime::Metrics::new();
-    let deps = RulerDeps {
-        groups: groups.clone(),
-        queries: backend.clone(),
-        scheduled: backend.clone(),
-        correlation: backend.clone(),
-        writer: backend.clone(),
-        sender: AlertSender::new(QueueOptions::default(), &metrics),
-        metrics,
-    };
-    (Ruler::new(config, deps).unwrap(), backend, groups, key)
+impl Fixture {
+    fn new(group: &str) -> Self {
+        Self::with_config(&Config::default(), group)
+    }
+
+    fn with_config(config: &Config, group: &str) -> Self {
+        let backend = Arc::new(MemoryBackend::default());
+        let now_s = now_ms() / 1000;
+        let up = (now_s - 300..now_s + 120).map(|second| Sample::float(second * 1000, 0.0)).collect();
+        backend.series.lock().insert(&Labels::from_pairs([("__name__", "up"), ("job", "shop")]), &up);
+
+        let group = Arc::new(RuleGroup::parse(group).unwrap());
+        let schedule = GroupSchedule::new("default", "file", &group, 60_000);
+        let key = group_key(&group.name);
+        let groups = Arc::new(StaticGroups::default());
+        groups.set(BTreeMap::from([(key.clone(), group)]));
+
+        let metrics = tricord_runtime::Metrics::new();
+        let deps = RulerDeps {
+            groups: groups.clone(),
+            queries: backend.clone(),
+            scheduled: backend.clone(),
+            correlation: backend.clone(),
+            writer: backend.clone(),
+            sender: AlertSender::new(QueueOptions::default(), &metrics),
+            metrics,
+        };
+        let ruler = Ruler::new(config, deps).unwrap();
+        let evaluator =
+            GroupEvaluator { context: ruler.context.clone(), metrics: GroupMetrics::default(), key };
+        Self { ruler, backend, groups, evaluator, schedule }
+    }
+
+    /// Runs the ruler in a task until the returned shutdown is triggered.
+    fn start(&self) -> (Shutdown, JoinHandle<()>) {
+        let (ruler, shutdown) = (self.ruler.clone(), Shutdown::new());
+        (shutdown.clone(), tokio::spawn(async move { ruler.run(shutdown).await }))
+    }
+
+    fn group(&self) -> Arc<RuleGroup> {
+        Arc::clone(&self.groups.all().groups[&self.evaluator.key])
+    }
+
+    fn new_state(&self) -> Arc<GroupState> {
+        Arc::new(GroupState::new(self.group(), self.ruler.context.settings()))
+    }
+
+    /// Evaluates the group once, and returns its state.
+    async fn evaluate_at(&self, eval_ms: i64) -> Arc<GroupState> {
+        let mut state = self.new_state();
+        evaluate_once(&self.evaluator, &mut state, eval_ms, false).await;
+        state
+    }
+
+    async fn evaluate_range(&self, state: &mut Arc<GroupState>, times_ms: &[i64], is_stored: bool) {
+        let dependencies = RuleDependencies::from_group(state.group());
+        self.evaluator.evaluate_range(state, &dependencies, times_ms, is_stored).await.unwrap();
+    }
+
+    async fn recover(&self, now_ms: i64) -> RecoveredGroup {
+        let settings = self.ruler.context.settings();
+        self.evaluator.recover(&self.group(), &settings, &self.schedule, now_ms).await.unwrap()
+    }
+}
+
+fn group_key(name: &str) -> GroupKey {
+    GroupKey { tenant: Tenant::default(), namespace: "file".to_owned(), name: name.to_owned() }
+}
+
+async fn evaluate_once(evaluator: &GroupEvaluator, state: &mut Arc<GroupState>, eval_ms: i64, is_stored: bool) {
+    let dependencies = RuleDependencies::from_group(state.group());
+    let progress = &mut EvaluationProgress::default();
+    evaluator.evaluate_once(state, &dependencies, eval_ms, is_stored, progress).await.unwrap();
 }
 
 async fn eventually(description: &str, condition: impl Fn() -> bool) {
@@ -297,22 +356,18 @@ fn completed_times(backend: &MemoryBackend) -> Vec<i64> {
 #[tokio::test(flavor = "multi_thread")]
 async fn rule_sees_earlier_rule_output_from_the_same_evaluation() {
     let rules = "name: g\ninterval: 200ms\nrules:\n- {record: a, expr: time()}\n- {record: b, expr: a * 2}\n";
-    let (ruler, backend, groups, _) = ruler(rules);
-    let shutdown = Shutdown::new();
-    let running = tokio::spawn({
-        let (ruler, shutdown) = (ruler.clone(), shutdown.clone());
-        async move { ruler.run(shutdown).await }
-    });
-    eventually("three evaluations", || completed_times(&backend).len() >= 3).await;
-    for (_, points) in backend.samples("b") {
+    let fixture = Fixture::new(rules);
+    let (shutdown, running) = fixture.start();
+    eventually("three evaluations", || completed_times(&fixture.backend).len() >= 3).await;
+    for (_, points) in fixture.backend.samples("b") {
         for sample in points.iter() {
             let expected = Sample::float(sample.t_ms, sample.t_ms as f64 / 1000.0 * 2.0);
             assert_eq!(sample, expected);
         }
     }
     // The series of a removed group become stale.
-    groups.set(BTreeMap::new());
-    eventually("the series to become stale", || backend.count("b") == 0).await;
+    fixture.groups.set(BTreeMap::new());
+    eventually("the series to become stale", || fixture.backend.count("b") == 0).await;
     shutdown.trigger();
     running.await.unwrap();
 }
@@ -321,65 +376,45 @@ async fn rule_sees_earlier_rule_output_from_the_same_evaluation() {
 async fn catches_up_on_missed_evaluations_and_keeps_alert_state() {
     let rules = "name: g\ninterval: 1s\nrules:\n- {record: down, expr: count(up == 0)}\n\
                  - {alert: Down, expr: down > 0, for: 1m, annotations: {text: '{{ $value }} down'}}\n";
-    let (ruler, backend, _, key) = ruler(rules);
+    let fixture = Fixture::new(rules);
     // Simulate a previous ruler that evaluated the group for 20 seconds and stopped 90 seconds ago.
-    let group = Arc::new(RuleGroup::parse(rules).unwrap());
-    let schedule = GroupSchedule::new("default", "file", &group, 60_000);
-    let first_ms = schedule.at_or_before(now_ms() - 110_000);
-    let evaluator = GroupEvaluator {
-        context: ruler.context.clone(),
-        metrics: ruler.context.metrics.for_group(&key),
-        key: key.clone(),
-    };
-    let mut state = Arc::new(GroupState::new(group.clone(), ruler.context.settings()));
+    let first_ms = fixture.schedule.at_or_before(now_ms() - 110_000);
+    let mut state = fixture.new_state();
     for second in 0..20 {
-        let dependencies = RuleDependencies::from_group(&group);
-        let eval_ms = first_ms + second * 1000;
-        evaluator
-            .evaluate_once(&mut state, &dependencies, eval_ms, false, &mut EvaluationProgress::default())
-            .await
-            .unwrap();
+        evaluate_once(&fixture.evaluator, &mut state, first_ms + second * 1000, false).await;
     }
-    let shutdown = Shutdown::new();
-    let running = tokio::spawn({
-        let (ruler, shutdown) = (ruler.clone(), shutdown.clone());
-        async move { ruler.run(shutdown).await }
-    });
+    let (shutdown, running) = fixture.start();
     let now_ms = now_ms();
     eventually("the group to catch up", || {
-        completed_times(&backend).last().is_some_and(|last| *last >= now_ms)
+        completed_times(&fixture.backend).last().is_some_and(|last| *last >= now_ms)
     })
     .await;
     shutdown.trigger();
     running.await.unwrap();
 
-    let times_ms = completed_times(&backend);
+    let times_ms = completed_times(&fixture.backend);
     assert_eq!(times_ms[0], first_ms);
     assert!(times_ms.windows(2).all(|pair| pair[1] - pair[0] == 1000), "{times_ms:?}");
-    let for_state = backend.samples("ALERTS_FOR_STATE");
+    let for_state = fixture.backend.samples("ALERTS_FOR_STATE");
     assert_eq!(for_state.len(), 1);
     assert!(for_state[0].1.len() >= times_ms.len());
     assert!(
         for_state[0].1.floats.iter().all(|active_since| *active_since == (first_ms / 1000) as f64),
         "the alert's activation time was reset"
     );
-    let firing = backend.samples("ALERTS{alertstate=\"firing\"}");
+    let firing = fixture.backend.samples("ALERTS{alertstate=\"firing\"}");
     assert_eq!(firing[0].1.t_ms[0], first_ms + 60_000);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn evaluations_wait_for_unavailable_data() {
     let rules = "name: g\ninterval: 200ms\nrules:\n- {record: a, expr: up}\n- {alert: Down, expr: a == 0}\n";
-    let (ruler, backend, _, key) = ruler(rules);
-    let shutdown = Shutdown::new();
-    let running = tokio::spawn({
-        let (ruler, shutdown) = (ruler.clone(), shutdown.clone());
-        async move { ruler.run(shutdown).await }
-    });
-    eventually("the first evaluation", || !completed_times(&backend).is_empty()).await;
-    backend.is_unavailable.store(true, Ordering::Relaxed);
+    let fixture = Fixture::new(rules);
+    let (shutdown, running) = fixture.start();
+    eventually("the first evaluation", || !completed_times(&fixture.backend).is_empty()).await;
+    fixture.backend.is_unavailable.store(true, Ordering::Relaxed);
     let health = || {
-        let status = ruler.context.group_status(&key);
+        let status = fixture.ruler.context.group_status(&fixture.evaluator.key);
         status.into_iter().flat_map(|status| {
             status.state.rules().map(|(_, state)| state.health().clone()).collect::<Vec<_>>()
         })
@@ -389,19 +424,19 @@ async fn evaluations_wait_for_unavailable_data() {
         health.len() == 2 && health.iter().all(|health| matches!(health, RuleHealth::Failing(_)))
     };
     eventually("both rules to report a failure", all_fail).await;
-    let status = ruler.context.group_status(&key).unwrap();
+    let status = fixture.ruler.context.group_status(&fixture.evaluator.key).unwrap();
     assert_eq!(status.count_failing_rules(), 2);
     let (_, rule_state) = status.state.rules().nth(1).unwrap();
     assert_eq!(rule_state.active_alerts().count(), 1, "unavailable data must not resolve the alert");
-    backend.is_unavailable.store(false, Ordering::Relaxed);
+    fixture.backend.is_unavailable.store(false, Ordering::Relaxed);
     let now_ms = now_ms();
     eventually("the group to catch up", || {
-        completed_times(&backend).last().is_some_and(|last| *last >= now_ms)
+        completed_times(&fixture.backend).last().is_some_and(|last| *last >= now_ms)
     })
     .await;
     shutdown.trigger();
     running.await.unwrap();
-    let times_ms = completed_times(&backend);
+    let times_ms = completed_times(&fixture.backend);
     assert!(times_ms.windows(2).all(|pair| pair[1] - pair[0] == 200), "{times_ms:?}");
 }
 
@@ -419,8 +454,8 @@ async fn alertmanager_gets_the_firing_alerts_of_a_blocked_group() {
     // The runner sends the alert with a lifetime of 8 seconds, and resends it only after 2.
     let config =
         Config { resend_delay: tricord_model::HumanDuration::from_millis(2_000), ..Config::default() };
-    let (ruler, backend, ..) =
-        ruler_with(&config, "{name: g, interval: 200ms, rules: [{alert: Down, expr: up == 0}]}");
+    let Fixture { ruler, backend, .. } =
+        Fixture::with_config(&config, "{name: g, interval: 200ms, rules: [{alert: Down, expr: up == 0}]}");
     let alerting = format!("alerting: {{alertmanagers: [{{static_configs: [{{targets: ['{address}']}}]}}]}}");
     ruler
         .context
@@ -443,15 +478,6 @@ async fn alertmanager_gets_the_firing_alerts_of_a_blocked_group() {
     running.await.unwrap();
 }
 
-/// Evaluates a group once, and returns its state.
-async fn evaluate_at(evaluator: &GroupEvaluator, group: &Arc<RuleGroup>, eval_ms: i64) -> Arc<GroupState> {
-    let mut state = Arc::new(GroupState::new(Arc::clone(group), evaluator.context.settings()));
-    let dependencies = RuleDependencies::from_group(group);
-    let mut progress = EvaluationProgress::default();
-    evaluator.evaluate_once(&mut state, &dependencies, eval_ms, false, &mut progress).await.unwrap();
-    state
-}
-
 fn count_alerts(state: &GroupState) -> usize {
     state.rules().map(|(_, rule)| rule.active_alerts().count()).sum()
 }
@@ -460,20 +486,18 @@ fn count_alerts(state: &GroupState) -> usize {
 async fn alerts_see_the_samples_of_a_delayed_scheduled_rule() {
     let rules =
         "{name: g, rules: [{alert: A, expr: failed > 0}, {alert: B, expr: 'sum_over_time(failed[5m]) > 0'}]}";
-    let (ruler, backend, _, key) = ruler(rules);
+    let fixture = Fixture::new(rules);
     let report =
         "{name: report, interval: 1h, rules: [{metrics: failed, delay: 10m, sql: SELECT 7 AS value}]}";
     let report = Arc::new(RuleGroup::parse(report).unwrap());
-    ruler.context.update_scheduled_metrics(&BTreeMap::from([(key.clone(), report)]));
+    fixture.ruler.context.update_scheduled_metrics(&BTreeMap::from([(group_key("g"), report)]));
 
     let end_ms = now_ms();
     let samples = [Sample::float(end_ms, 7.0)].into_iter().collect();
-    backend.series.lock().insert(&Labels::from_pairs([("__name__", "failed")]), &samples);
+    fixture.backend.series.lock().insert(&Labels::from_pairs([("__name__", "failed")]), &samples);
 
-    let group = Arc::new(RuleGroup::parse(rules).unwrap());
-    let evaluator = GroupEvaluator { context: ruler.context.clone(), metrics: GroupMetrics::default(), key };
     for (minutes, expected) in [(11, 2), (70, 2), (72, 0)] {
-        let state = evaluate_at(&evaluator, &group, end_ms + minutes * 60_000).await;
+        let state = fixture.evaluate_at(end_ms + minutes * 60_000).await;
         assert_eq!(count_alerts(&state), expected, "after {minutes} minutes");
     }
 }
@@ -481,20 +505,18 @@ async fn alerts_see_the_samples_of_a_delayed_scheduled_rule() {
 #[tokio::test]
 async fn group_in_a_moved_file_keeps_its_pending_alerts() {
     let rules = "{name: g, rules: [{alert: Down, expr: up == 0, for: 1h}]}";
-    let (ruler, _, groups, key) = ruler(rules);
-    let group = Arc::new(RuleGroup::parse(rules).unwrap());
-    let evaluator = GroupEvaluator { context: ruler.context.clone(), metrics: GroupMetrics::default(), key };
-    evaluate_at(&evaluator, &group, now_ms() - 30_000).await;
+    let fixture = Fixture::new(rules);
+    fixture.evaluate_at(now_ms() - 30_000).await;
 
-    let key = GroupKey { namespace: "moved".to_owned(), ..evaluator.key.clone() };
-    let moved = GroupEvaluator { key, ..evaluator };
+    let key = GroupKey { namespace: "moved".to_owned(), ..group_key("g") };
+    let moved = GroupEvaluator { key, ..fixture.evaluator.clone() };
+    let (group, settings) = (fixture.group(), fixture.ruler.context.settings());
     let schedule = GroupSchedule::new("default", "moved", &group, 60_000);
-    let settings = ruler.context.settings();
 
     let copy = moved.recover(&group, &settings, &schedule, now_ms()).await.unwrap();
     assert_eq!(count_alerts(&copy.state), 0, "the alerts belong to the original while it exists");
 
-    groups.set(BTreeMap::from([(moved.key.clone(), Arc::clone(&group))]));
+    fixture.groups.set(BTreeMap::from([(moved.key.clone(), Arc::clone(&group))]));
     let recovered = moved.recover(&group, &settings, &schedule, now_ms()).await.unwrap();
     assert_eq!(count_alerts(&recovered.state), 1);
 }
@@ -502,39 +524,30 @@ async fn group_in_a_moved_file_keeps_its_pending_alerts() {
 #[tokio::test]
 async fn daily_group_recovers_its_missed_evaluation() {
     let rules = "name: g\ninterval: 1d\nrules:\n- {alert: Down, expr: up == 0}\n";
-    let (ruler, _, _, key) = ruler(rules);
-    let group = Arc::new(RuleGroup::parse(rules).unwrap());
-    let settings = ruler.context.settings();
-    let schedule = GroupSchedule::new("default", "file", &group, 60_000);
-    let evaluator = GroupEvaluator { context: ruler.context.clone(), metrics: GroupMetrics::default(), key };
+    let fixture = Fixture::new(rules);
 
-    let eval_ms = schedule.at_or_before(now_ms());
-    evaluate_at(&evaluator, &group, eval_ms).await;
+    let eval_ms = fixture.schedule.at_or_before(now_ms());
+    fixture.evaluate_at(eval_ms).await;
 
-    let restart_ms = schedule.after(eval_ms) + 60_000;
-    let recovered = evaluator.recover(&group, &settings, &schedule, restart_ms).await.unwrap();
+    let restart_ms = fixture.schedule.after(eval_ms) + 60_000;
+    let recovered = fixture.recover(restart_ms).await;
     assert_eq!(recovered.stored_until_ms, eval_ms);
 }
 
 #[tokio::test]
 async fn next_ruler_takes_over_the_alerts_that_a_catch_up_has_not_sent() {
     let rules = "name: g\ninterval: 1m\nrules:\n- {alert: Down, expr: up == 0}\n";
-    let (ruler, _, _, key) = ruler(rules);
-    let group = Arc::new(RuleGroup::parse(rules).unwrap());
-    let settings = ruler.context.settings();
-    let schedule = GroupSchedule::new("default", "file", &group, 60_000);
-    let evaluator = GroupEvaluator { context: ruler.context.clone(), metrics: GroupMetrics::default(), key };
-    let dependencies = RuleDependencies::from_group(&group);
+    let fixture = Fixture::new(rules);
 
     // The alert fires and ends within these evaluations.
-    let first_ms = schedule.at_or_before(now_ms() - 310_000);
+    let first_ms = fixture.schedule.at_or_before(now_ms() - 310_000);
     let times_ms: Vec<i64> = (0..16).map(|step| first_ms + step * 60_000).collect();
-    let mut state = Arc::new(GroupState::new(group.clone(), settings.clone()));
-    evaluator.evaluate_range(&mut state, &dependencies, &times_ms, false).await.unwrap();
+    let mut state = fixture.new_state();
+    fixture.evaluate_range(&mut state, &times_ms, false).await;
 
-    let recovered = evaluator.recover(&group, &settings, &schedule, times_ms[15]).await.unwrap();
+    let recovered = fixture.recover(times_ms[15]).await;
     let mut state = Arc::new(recovered.state);
-    evaluator.evaluate_range(&mut state, &dependencies, &times_ms[1..], true).await.unwrap();
+    fixture.evaluate_range(&mut state, &times_ms[1..], true).await;
     let sent = Arc::make_mut(&mut state).take_due_notifications(times_ms[15]);
     assert!(sent.len() == 1 && sent[0].ends_at_ms > times_ms[15], "{sent:?}");
 }
@@ -545,35 +558,28 @@ async fn next_ruler_ends_the_series_and_alerts_that_its_replay_lacks() {
                  - {alert: Recorded, expr: errors > 0}\n- {alert: Late, expr: none}\n";
 
     for is_completed in [true, false] {
-        let (ruler, backend, _, key) = ruler(rules);
-        let group = Arc::new(RuleGroup::parse(rules).unwrap());
-        let settings = ruler.context.settings();
-        let schedule = GroupSchedule::new("default", "file", &group, 60_000);
-        let evaluator =
-            GroupEvaluator { context: ruler.context.clone(), metrics: GroupMetrics::default(), key };
-        let dependencies = RuleDependencies::from_group(&group);
-        let first_ms = schedule.at_or_before(now_ms() - 60_000);
+        let fixture = Fixture::new(rules);
+        let first_ms = fixture.schedule.at_or_before(now_ms() - 60_000);
         let times_ms: Vec<i64> = (0..4).map(|step| first_ms + step * 10_000).collect();
 
         // The third evaluation has a correction and a late alert.
-        let mut state = Arc::new(GroupState::new(group.clone(), settings.clone()));
+        let mut state = fixture.new_state();
         let completed_ms = &times_ms[..2 + usize::from(is_completed)];
-        evaluator.evaluate_range(&mut state, &dependencies, completed_ms, false).await.unwrap();
+        fixture.evaluate_range(&mut state, completed_ms, false).await;
         let late =
             Labels::from_pairs([("__name__", "ALERTS"), ("alertname", "Late"), ("alertstate", "firing")]);
         let sample = Sample::float(state.query_time_ms(times_ms[2]), 1.0);
         let samples = vec![(Labels::from_pairs([("__name__", "errors")]), sample.clone()), (late, sample)];
-        evaluator.write(samples).await.unwrap();
+        fixture.evaluator.write(samples).await.unwrap();
 
-        let recovered = evaluator.recover(&group, &settings, &schedule, now_ms()).await.unwrap();
+        let recovered = fixture.recover(now_ms()).await;
         let mut state = Arc::new(recovered.state);
         for eval_ms in &times_ms[1..] {
             let is_stored = *eval_ms <= recovered.stored_until_ms;
-            let progress = &mut EvaluationProgress::default();
-            evaluator.evaluate_once(&mut state, &dependencies, *eval_ms, is_stored, progress).await.unwrap();
+            evaluate_once(&fixture.evaluator, &mut state, *eval_ms, is_stored).await;
         }
 
-        assert_eq!((backend.count("errors"), backend.count("ALERTS")), (0, 0));
+        assert_eq!((fixture.backend.count("errors"), fixture.backend.count("ALERTS")), (0, 0));
         let sent = Arc::make_mut(&mut state).take_due_notifications(times_ms[3]);
         let late = sent.iter().find(|alert| alert.labels.get("alertname") == Some("Late")).unwrap();
         assert_eq!(late.ends_at_ms, times_ms[3]);
@@ -582,9 +588,8 @@ async fn next_ruler_ends_the_series_and_alerts_that_its_replay_lacks() {
 
 #[tokio::test]
 async fn first_recount_finds_the_events_that_earlier_samples_lack() {
-    let (ruler, _, _, key) = ruler(DOWN_ALERT_GROUP);
-    let ledger = Ledger::new(&key, "errors", &BTreeMap::new(), "");
-    let evaluator = GroupEvaluator { context: ruler.context.clone(), metrics: GroupMetrics::default(), key };
+    let evaluator = Fixture::new(DOWN_ALERT_GROUP).evaluator;
+    let ledger = Ledger::new(&evaluator.key, "errors", &BTreeMap::new(), "");
     let (series, time_ms) = (Labels::from_pairs([("__name__", "errors")]), now_ms());
     evaluator.write(vec![(series.clone(), Sample::float(time_ms - 20_000, 1.0))]).await.unwrap();
 

@@ -10,29 +10,19 @@ use super::*;
 use crate::enrichment::IncidentAssignments;
 
 /// Evaluates the group once and returns the notifications.
-async fn evaluate_and_notify(
-    fixture: &(Ruler, Arc<MemoryBackend>, Arc<StaticGroups>, GroupKey),
-    assignments: &mut IncidentAssignments,
-) -> Vec<Notification> {
-    evaluate_and_notify_at(fixture, assignments, now_ms()).await
+async fn evaluate_and_notify(fixture: &Fixture, assignments: &mut IncidentAssignments) -> Vec<Notification> {
+    evaluate_and_notify_at(fixture, &mut fixture.new_state(), assignments, now_ms()).await
 }
 
 async fn evaluate_and_notify_at(
-    (ruler, _, _, key): &(Ruler, Arc<MemoryBackend>, Arc<StaticGroups>, GroupKey),
+    Fixture { ruler, evaluator, .. }: &Fixture,
+    state: &mut Arc<GroupState>,
     assignments: &mut IncidentAssignments,
     time_ms: i64,
 ) -> Vec<Notification> {
-    let group = ruler.context.groups.all().groups[key].clone();
-    let evaluator =
-        GroupEvaluator { context: ruler.context.clone(), metrics: GroupMetrics::default(), key: key.clone() };
-    let mut state = Arc::new(GroupState::new(group.clone(), ruler.context.settings()));
-    let dependencies = RuleDependencies::from_group(&group);
-    evaluator
-        .evaluate_once(&mut state, &dependencies, time_ms, false, &mut EvaluationProgress::default())
-        .await
-        .unwrap();
-    let (state, settings) = (Arc::make_mut(&mut state), ruler.context.settings());
-    ruler.enricher.enriched_notifications(&evaluator, state, assignments, &settings, time_ms).await
+    evaluate_once(evaluator, state, time_ms, false).await;
+    let (state, settings) = (Arc::make_mut(state), ruler.context.settings());
+    ruler.enricher.enriched_notifications(evaluator, state, assignments, &settings, time_ms).await
 }
 
 #[tokio::test]
@@ -43,7 +33,7 @@ async fn alerts_get_incident_labels_and_hints() {
         ..ServiceAnnotations::default()
     };
     let config = Config { incidents: true, services: vec![service], ..Config::default() };
-    let fixture = ruler_with(&config, DOWN_ALERT_GROUP);
+    let fixture = Fixture::with_config(&config, DOWN_ALERT_GROUP);
     let sent = evaluate_and_notify(&fixture, &mut IncidentAssignments::default()).await;
     let [Notification { labels, annotations, .. }] = sent.as_slice() else { panic!("{sent:?}") };
     assert_eq!((labels["incident"].as_str(), labels["incident_role"].as_str()), ("bank", "symptom"));
@@ -56,39 +46,27 @@ async fn alerts_get_incident_labels_and_hints() {
     assert_eq!(annotations["log_lines"], "mine", "the rule's annotation takes precedence");
     // An alert with a `pod` label belongs to the service that runs in the pod.
     let pod = "name: g\nrules: [{alert: Down, expr: up == 0, labels: {pod: bank-1, job: kubernetes}}]\n";
-    let pod_fixture = ruler_with(&config, pod);
+    let pod_fixture = Fixture::with_config(&config, pod);
     let sent = evaluate_and_notify(&pod_fixture, &mut IncidentAssignments::default()).await;
     assert_eq!(
         (sent[0].labels["incident"].as_str(), sent[0].labels["incident_role"].as_str()),
         ("bank", "cause")
     );
     // The incident labels are stored for the next ruler, but not in `ALERTS`.
-    assert_eq!(fixture.1.count("tricord_alert_incident{incident=\"bank\",job=\"shop\"}"), 1);
-    assert_eq!(fixture.1.count("ALERTS{incident!=\"\"}"), 0);
+    assert_eq!(fixture.backend.count("tricord_alert_incident{incident=\"bank\",job=\"shop\"}"), 1);
+    assert_eq!(fixture.backend.count("ALERTS{incident!=\"\"}"), 0);
 }
 
 #[tokio::test]
 async fn only_firing_alerts_have_log_lines() {
     let config = Config { log_lines: 1, ..Config::default() };
-    let (ruler, .., key) = ruler_with(&config, "name: g\nrules: [{alert: Down, expr: up == 0}]\n");
-    let group = ruler.context.groups.all().groups[&key].clone();
-    let evaluator = GroupEvaluator { context: ruler.context.clone(), metrics: GroupMetrics::default(), key };
-    let dependencies = RuleDependencies::from_group(&group);
-    let settings = ruler.context.settings();
-    let mut state = Arc::new(GroupState::new(group, ruler.context.settings()));
+    let fixture = Fixture::with_config(&config, "name: g\nrules: [{alert: Down, expr: up == 0}]\n");
+    let mut state = fixture.new_state();
     let mut assignments = IncidentAssignments::default();
 
     // The series ends after two minutes.
     for (offset_ms, expected) in [(0, Some("no money")), (61_000, Some("no money")), (600_000, None)] {
-        let time_ms = now_ms() + offset_ms;
-        let progress = &mut EvaluationProgress::default();
-        evaluator.evaluate_once(&mut state, &dependencies, time_ms, false, progress).await.unwrap();
-
-        let state = Arc::make_mut(&mut state);
-        let sent = ruler
-            .enricher
-            .enriched_notifications(&evaluator, state, &mut assignments, &settings, time_ms)
-            .await;
+        let sent = evaluate_and_notify_at(&fixture, &mut state, &mut assignments, now_ms() + offset_ms).await;
         assert_eq!(sent[0].annotations.get("log_lines").map(String::as_str), expected);
         assert!(sent[0].annotations.contains_key("logs_url"));
     }
@@ -100,13 +78,14 @@ async fn first_notification_names_the_cause_of_its_own_fault() {
 
     // The analysis of an earlier alert blames mail. The failing calls lead to bank.
     for (analysis_age_ms, cause) in [(0, "mail"), (4 * 60_000, "bank")] {
-        let fixture = ruler_with(&Config::default(), pending);
+        let fixture = Fixture::new(pending);
         let assignments = &mut IncidentAssignments::default();
-        assert!(evaluate_and_notify_at(&fixture, assignments, now_ms() - analysis_age_ms).await.is_empty());
-        eventually("the analysis", || fixture.1.has_ranked.load(Ordering::Relaxed)).await;
+        let time_ms = now_ms() - analysis_age_ms;
+        assert!(evaluate_and_notify_at(&fixture, &mut fixture.new_state(), assignments, time_ms).await.is_empty());
+        eventually("the analysis", || fixture.backend.has_ranked.load(Ordering::Relaxed)).await;
 
         let group = RuleGroup::parse(DOWN_ALERT_GROUP).unwrap();
-        fixture.2.put(fixture.3.clone(), Some(group), &Precondition::Unconditional).await.unwrap();
+        fixture.groups.put(group_key("g"), Some(group), &Precondition::Unconditional).await.unwrap();
         let sent = evaluate_and_notify(&fixture, assignments).await;
         assert_eq!(sent[0].annotations["incident_cause"], cause);
     }
@@ -115,12 +94,12 @@ async fn first_notification_names_the_cause_of_its_own_fault() {
 #[tokio::test]
 async fn ranking_for_a_pending_alert_decides_the_incident() {
     let pending = "name: g\nrules: [{alert: Slow, expr: up == 0, for: 20s}]\n";
-    let fixture = ruler_with(&Config { incidents: true, ..Config::default() }, pending);
+    let fixture = Fixture::with_config(&Config { incidents: true, ..Config::default() }, pending);
     assert!(evaluate_and_notify(&fixture, &mut IncidentAssignments::default()).await.is_empty());
     // The runtime has one thread, so the result is cached before this task sees the flag.
-    eventually("the analysis", || fixture.1.has_ranked.load(Ordering::Relaxed)).await;
+    eventually("the analysis", || fixture.backend.has_ranked.load(Ordering::Relaxed)).await;
     let group = RuleGroup::parse(DOWN_ALERT_GROUP).unwrap();
-    fixture.2.put(fixture.3.clone(), Some(group), &Precondition::Unconditional).await.unwrap();
+    fixture.groups.put(group_key("g"), Some(group), &Precondition::Unconditional).await.unwrap();
     let sent = evaluate_and_notify(&fixture, &mut IncidentAssignments::default()).await;
     let [Notification { labels, annotations, .. }] = sent.as_slice() else { panic!("{sent:?}") };
     assert_eq!((labels["incident"].as_str(), labels["incident_role"].as_str()), ("mail", "symptom"));
@@ -134,8 +113,8 @@ async fn listed_alerts_get_their_service_and_current_incident() {
         owner: "Shop team".to_owned(),
         ..ServiceAnnotations::default()
     };
-    let (ruler, backend, ..) =
-        ruler_with(&Config { services: vec![service], log_lines: 1, ..Config::default() }, DOWN_ALERT_GROUP);
+    let Fixture { ruler, backend, .. } =
+        Fixture::with_config(&Config { services: vec![service], log_lines: 1, ..Config::default() }, DOWN_ALERT_GROUP);
     let tenants = [Tenant::default()];
     let active_at = tricord_model::format_timestamp(now_ms() - 3_600_000);
     let mut alerts = [
@@ -160,8 +139,8 @@ async fn listed_alerts_get_their_service_and_current_incident() {
 
 #[tokio::test]
 async fn notifier_gets_relabeled_alerts_with_a_link_to_the_rule_labels() {
-    let fixture = ruler(DOWN_ALERT_GROUP);
-    let (enricher, sender) = (&fixture.0.enricher, &fixture.0.context.sender);
+    let fixture = Fixture::new(DOWN_ALERT_GROUP);
+    let (enricher, sender) = (&fixture.ruler.enricher, &fixture.ruler.context.sender);
     let config = "global: {external_labels: {site: east}}";
     sender.apply(tricord_alertmanager::Config::parse(config, std::path::Path::new("")).unwrap());
     let mut sent = evaluate_and_notify(&fixture, &mut IncidentAssignments::default()).await;
@@ -179,7 +158,7 @@ async fn notifier_gets_relabeled_alerts_with_a_link_to_the_rule_labels() {
 
 #[tokio::test]
 async fn posted_alerts_get_a_context_and_later_the_cause() {
-    let (ruler, backend, ..) = ruler(DOWN_ALERT_GROUP);
+    let Fixture { ruler, backend, .. } = Fixture::new(DOWN_ALERT_GROUP);
     let (lookup, tenant) = (ruler.incident_lookup("http://t.example"), Tenant::default());
     let alerts = [("alertname", "Watchdog"), ("job", "shop")].map(|(name, value)| NotifiedAlert {
         labels: [(name.to_owned(), value.to_owned())].into(),
@@ -199,8 +178,8 @@ async fn posted_alerts_get_a_context_and_later_the_cause() {
 
 #[tokio::test]
 async fn alerts_are_sent_when_hint_lookups_hang() {
-    let fixture = ruler_with(&Config { incidents: true, ..Config::default() }, DOWN_ALERT_GROUP);
-    fixture.1.hangs_on_lookups.store(true, Ordering::Relaxed);
+    let fixture = Fixture::with_config(&Config { incidents: true, ..Config::default() }, DOWN_ALERT_GROUP);
+    fixture.backend.hangs_on_lookups.store(true, Ordering::Relaxed);
     let sent = tokio::time::timeout(
         TEST_TIMEOUT,
         evaluate_and_notify(&fixture, &mut IncidentAssignments::default()),
@@ -209,7 +188,7 @@ async fn alerts_are_sent_when_hint_lookups_hang() {
     .unwrap();
     assert_eq!((sent.len(), sent[0].labels["incident"].as_str()), (1, "bank"));
     // With incidents and hints disabled, alerts are the same as in Prometheus.
-    let fixture = ruler_with(&Config { hints: false, ..Config::default() }, DOWN_ALERT_GROUP);
+    let fixture = Fixture::with_config(&Config { hints: false, ..Config::default() }, DOWN_ALERT_GROUP);
     let sent = evaluate_and_notify(&fixture, &mut IncidentAssignments::default()).await;
     assert_eq!((sent[0].labels.len(), sent[0].annotations.len()), (2, 1), "{sent:?}");
 }

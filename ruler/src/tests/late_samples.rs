@@ -37,7 +37,7 @@ impl SimulatedGroup {
     async fn start(context: &Arc<RulerContext>, name: &str, rules: &[&str], minute: i64) -> Self {
         let text = format!("{{name: {name}, interval: 1m, limit: 2, rules: [{}]}}", rules.join(", "));
         let group = Arc::new(RuleGroup::parse(&text).unwrap());
-        let key = GroupKey { tenant: Tenant::default(), namespace: "file".to_owned(), name: name.to_owned() };
+        let key = group_key(name);
         let evaluator =
             GroupEvaluator { context: Arc::clone(context), metrics: GroupMetrics::default(), key };
         let schedule = GroupSchedule::with_phase(MINUTE_MS, 0);
@@ -51,25 +51,16 @@ impl SimulatedGroup {
         let mut eval_ms = recovered.last_eval_ms;
         while eval_ms < recovered.stored_until_ms {
             eval_ms = group.schedule.after(eval_ms);
-            group.evaluate(eval_ms, true).await;
+            evaluate_once(&group.evaluator, &mut group.state, eval_ms, true).await;
         }
         group
-    }
-
-    async fn evaluate(&mut self, eval_ms: i64, is_stored: bool) {
-        let dependencies = RuleDependencies::from_group(self.state.group());
-        let progress = &mut EvaluationProgress::default();
-        self.evaluator
-            .evaluate_once(&mut self.state, &dependencies, eval_ms, is_stored, progress)
-            .await
-            .unwrap();
     }
 }
 
 impl Simulation {
     /// Starts the groups. `errors_total` is 3 minutes late, and rises just before each of `error_minutes`.
     async fn start(groups: &[&[&str]], error_minutes: &[i64]) -> Self {
-        let (ruler, backend, ..) = ruler(DOWN_ALERT_GROUP);
+        let Fixture { ruler, backend, .. } = Fixture::new(DOWN_ALERT_GROUP);
         let context = Arc::clone(&ruler.context);
         let mut simulation =
             Self { context, backend, groups: Vec::new(), queue: Vec::new(), fired: BTreeSet::new() };
@@ -107,7 +98,7 @@ impl Simulation {
 
             for group in &mut self.groups {
                 group.tracker.recheck(&group.evaluator, &mut group.state, eval_ms).await;
-                group.evaluate(eval_ms, false).await;
+                evaluate_once(&group.evaluator, &mut group.state, eval_ms, false).await;
                 for alert in Arc::make_mut(&mut group.state).take_due_notifications(eval_ms) {
                     if alert.ends_at_ms > eval_ms {
                         let name = alert.labels.get("alertname").unwrap().to_owned();
