@@ -12,8 +12,8 @@ use crate::global::call_template;
 use crate::text::find_strings;
 
 /// An element of `pagerduty_configs`.
-#[derive(Clone, Debug, Deserialize)]
-#[serde(default, deny_unknown_fields)]
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default = "PagerDutyConfig::with_default_templates", deny_unknown_fields)]
 pub(crate) struct PagerDutyConfig {
     pub(crate) send_resolved: Option<bool>,
     pub(super) http_config: Option<HttpClientConfig>,
@@ -59,33 +59,17 @@ pub(super) struct LinkConfig {
     pub(super) text: String,
 }
 
-impl Default for PagerDutyConfig {
-    fn default() -> Self {
+impl PagerDutyConfig {
+    /// Returns the values of the settings that a file omits.
+    fn with_default_templates() -> Self {
         Self {
-            send_resolved: None,
-            http_config: None,
-            routing_key: None,
-            routing_key_file: None,
-            service_key: None,
-            service_key_file: None,
-            url: None,
-            timeout: HumanDuration::ZERO,
             client: call_template("pagerduty.default.client"),
             client_url: call_template("pagerduty.default.clientURL"),
             description: call_template("pagerduty.default.description"),
-            details: None,
-            images: Vec::new(),
-            links: Vec::new(),
-            source: String::new(),
-            severity: String::new(),
-            class: String::new(),
-            component: String::new(),
-            group: String::new(),
+            ..Self::default()
         }
     }
-}
 
-impl PagerDutyConfig {
     /// Returns the names and values of the settings that are templates, apart from the routing key.
     pub(super) fn templates(&self) -> Vec<(&str, &String)> {
         let mut templates = vec![

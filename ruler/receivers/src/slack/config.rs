@@ -10,8 +10,8 @@ use crate::deserialize::nullable;
 use crate::global::{ConfigScope, call_template};
 
 /// An element of `slack_configs`.
-#[derive(Clone, Debug, Deserialize)]
-#[serde(default, deny_unknown_fields)]
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default = "SlackConfig::with_default_templates", deny_unknown_fields)]
 pub(crate) struct SlackConfig {
     pub(crate) send_resolved: Option<bool>,
     pub(super) http_config: Option<HttpClientConfig>,
@@ -93,43 +93,25 @@ pub(super) struct ConfirmationConfig {
     pub(super) dismiss_text: String,
 }
 
-impl Default for SlackConfig {
-    fn default() -> Self {
+impl SlackConfig {
+    /// Returns the values of the settings that a file omits.
+    fn with_default_templates() -> Self {
         Self {
-            send_resolved: None,
-            http_config: None,
-            api_url: None,
-            api_url_file: None,
-            app_token: None,
-            app_token_file: None,
-            app_url: None,
-            timeout: HumanDuration::ZERO,
-            channel: String::new(),
             username: call_template("slack.default.username"),
             color: call_template("slack.default.color"),
             title: call_template("slack.default.title"),
             title_link: call_template("slack.default.titlelink"),
             pretext: call_template("slack.default.pretext"),
             text: call_template("slack.default.text"),
-            message_text: String::new(),
-            fields: Vec::new(),
-            short_fields: false,
             footer: call_template("slack.default.footer"),
             fallback: call_template("slack.default.fallback"),
             callback_id: call_template("slack.default.callbackid"),
             icon_emoji: call_template("slack.default.iconemoji"),
             icon_url: call_template("slack.default.iconurl"),
-            image_url: String::new(),
-            thumb_url: String::new(),
-            link_names: false,
-            mrkdwn_in: Vec::new(),
-            actions: Vec::new(),
-            update_message: false,
+            ..Self::default()
         }
     }
-}
 
-impl SlackConfig {
     /// Checks the settings that determine the message.
     pub(super) fn validate(&self, scope: &ConfigScope<'_>) -> Result<(), String> {
         if self.update_message {
