@@ -56,8 +56,8 @@ impl RuleFile {
                 &tricord_yaml::parse_documents(text).map_err(|error| vec![error.into()])?,
             )
         } else {
-            let fields = parser.with_reader(|reader| reader.fields(&root, "a rule file", &["groups"]));
-            let nodes = parser.with_reader(|reader| reader.list(&fields, "groups"));
+            let fields = parser.reader.fields(&root, "a rule file", &["groups"]);
+            let nodes = parser.reader.list(&fields, "groups");
             parser.parse_groups(nodes, &GROUP_FIELDS)
         };
         parser.resolve_ambiguous_rules(&mut groups, has_resources);
@@ -103,6 +103,7 @@ struct RuleFileParser {
     reader: FieldReader,
     /// The language of groups that do not set one.
     default_language: Option<QueryLanguage>,
+    /// [`Self::errors`] appends the latest errors of `reader`.
     errors: Vec<RuleError>,
     /// One error per ambiguous rule, reported unless the other rules determine the language.
     ambiguities: Vec<RuleError>,
@@ -115,20 +116,18 @@ impl RuleFileParser {
         Self { reader, default_language: None, errors: Vec::new(), ambiguities: Vec::new() }
     }
 
-    fn finish<T>(self, value: T) -> Result<T, Vec<RuleError>> {
-        if self.errors.is_empty() { Ok(value) } else { Err(self.errors) }
+    fn finish<T>(mut self, value: T) -> Result<T, Vec<RuleError>> {
+        if self.errors().is_empty() { Ok(value) } else { Err(self.errors) }
     }
 
     fn reject(&mut self, position: SourcePosition, message: impl Into<String>) {
-        self.errors.push(RuleError::new(position, message));
+        self.reader.report_error(position, message);
     }
 
-    /// Calls `read` with the YAML reader and then collects the reader's errors, so that all errors stay in
-    /// the order in which they were found.
-    fn with_reader<T>(&mut self, read: impl FnOnce(&mut FieldReader) -> T) -> T {
-        let value = read(&mut self.reader);
+    /// Returns all errors, in the order in which they were found.
+    fn errors(&mut self) -> &mut Vec<RuleError> {
         self.errors.extend(self.reader.errors.drain(..).map(RuleError::from));
-        value
+        &mut self.errors
     }
 
     /// Chooses the language of rules that are valid in both PromQL and LogQL.
@@ -139,7 +138,7 @@ impl RuleFileParser {
     /// `language`, so they default to PromQL if they have neither kind.
     fn resolve_ambiguous_rules(&mut self, groups: &mut [RuleGroup], has_resources: bool) {
         // Invalid rules are missing from `groups`, so the remaining rules could imply the wrong language.
-        if !self.errors.is_empty() {
+        if !self.errors().is_empty() {
             return;
         }
         let rules = groups.iter().filter(|group| group.language.is_none()).flat_map(|group| &group.rules);
@@ -160,8 +159,8 @@ impl RuleFileParser {
         // The resource definition allows this Thanos field, and Prometheus ignores it.
         let known_fields = [GROUP_FIELDS.as_slice(), ["partial_response_strategy"].as_slice()].concat();
         let (mut groups, mut names) = (Vec::new(), BTreeSet::new());
-        self.with_reader(|reader| reader.ignore_empty_durations = true);
-        for resource in self.with_reader(|reader| kubernetes::rule_resources(reader, documents)) {
+        self.reader.ignore_empty_durations = true;
+        for resource in kubernetes::rule_resources(&mut self.reader, documents) {
             for mut group in self.parse_groups(resource.groups, &known_fields) {
                 // Kubernetes requires group names to be unique only within a resource, but the ruler requires
                 // them to be unique within the file.
@@ -190,22 +189,22 @@ impl RuleFileParser {
     }
 
     fn parse_group(&mut self, node: &YamlNode, known_fields: &[&str]) -> RuleGroup {
-        let fields = self.with_reader(|reader| reader.fields(node, "a group", known_fields));
-        let name = self.with_reader(|reader| reader.string(&fields, "name")).unwrap_or_default();
+        let fields = self.reader.fields(node, "a group", known_fields);
+        let name = self.reader.string(&fields, "name").unwrap_or_default();
         if name.is_empty() {
             self.reject(node.position, "group name must not be empty");
         }
-        let interval_ms = self.with_reader(|reader| reader.duration_ms(&fields, "interval"));
-        let limit = self.with_reader(|reader| reader.integer(&fields, "limit")).unwrap_or_default();
+        let interval_ms = self.reader.duration_ms(&fields, "interval");
+        let limit = self.reader.integer(&fields, "limit").unwrap_or_default();
         let language = self.parse_language(&fields).or(self.default_language);
-        let labels = self.with_reader(|reader| reader.string_map(&fields, "labels"));
+        let labels = self.reader.string_map(&fields, "labels");
         let mut group = RuleGroup {
             interval_ms: interval_ms.filter(|ms| *ms > 0),
             query_offset_ms: self.parse_query_offset_ms(&fields),
             limit: u64::try_from(limit).unwrap_or_default(),
-            source_tenants: self.with_reader(|reader| reader.string_list(&fields, "source_tenants")),
+            source_tenants: self.reader.string_list(&fields, "source_tenants"),
             align_to_interval: self
-                .with_reader(|reader| reader.boolean(&fields, "align_evaluation_time_on_interval"))
+                .reader.boolean(&fields, "align_evaluation_time_on_interval")
                 .unwrap_or_default(),
             language,
             labels: without_positions(&labels),
@@ -216,12 +215,12 @@ impl RuleFileParser {
         for (name, (_, position)) in &labels {
             if let Some(message) = label_name_error(name) {
                 let group_name = Some(group.name.clone());
-                self.errors.push(RuleError { group: group_name, ..RuleError::new(*position, message) });
+                self.errors().push(RuleError { group: group_name, ..RuleError::new(*position, message) });
             }
         }
-        for (index, node) in self.with_reader(|reader| reader.list(&fields, "rules")).iter().enumerate() {
-            let error_count = self.errors.len();
-            let scheduled_rule = self.with_reader(|reader| ScheduledRule::read(reader, node, &group));
+        for (index, node) in self.reader.list(&fields, "rules").iter().enumerate() {
+            let error_count = self.errors().len();
+            let scheduled_rule = ScheduledRule::read(&mut self.reader, node, &group);
             let (name, rule) = if let Some(rule) = scheduled_rule {
                 let name = rule.name.clone();
                 group.scheduled_rules.push(rule);
@@ -229,7 +228,7 @@ impl RuleFileParser {
             } else {
                 self.parse_rule(node, &group)
             };
-            for error in &mut self.errors[error_count..] {
+            for error in &mut self.errors()[error_count..] {
                 error.group = Some(group.name.clone());
                 error.rule = Some((index + 1, name.clone()));
             }
@@ -253,8 +252,8 @@ impl RuleFileParser {
 
     /// `evaluation_delay` is the former name of `query_offset`.
     fn parse_query_offset_ms(&mut self, fields: &MapFields<'_>) -> Option<i64> {
-        let offset = self.with_reader(|reader| reader.duration_ms(fields, "query_offset"));
-        let delay = self.with_reader(|reader| reader.duration_ms(fields, "evaluation_delay"));
+        let offset = self.reader.duration_ms(fields, "query_offset");
+        let delay = self.reader.duration_ms(fields, "evaluation_delay");
         if let (Some(offset), Some(delay)) = (offset, delay)
             && offset != delay
         {
@@ -268,7 +267,7 @@ impl RuleFileParser {
     }
 
     fn parse_language(&mut self, fields: &MapFields<'_>) -> Option<QueryLanguage> {
-        let name = self.with_reader(|reader| reader.string(fields, "language"))?;
+        let name = self.reader.string(fields, "language")?;
         let language = QueryLanguage::from_name(&name);
         if language.is_none() {
             let position = fields.position_of("language");
@@ -279,16 +278,16 @@ impl RuleFileParser {
 
     /// Parses a rule. Returns its name, for error messages, and the rule if it is valid.
     fn parse_rule(&mut self, node: &YamlNode, group: &RuleGroup) -> (String, Option<Rule>) {
-        let error_count = self.errors.len();
-        let fields = self.with_reader(|reader| reader.fields(node, "a rule", &RULE_FIELDS));
-        let record = self.with_reader(|reader| reader.string(&fields, "record")).unwrap_or_default();
-        let alert = self.with_reader(|reader| reader.string(&fields, "alert")).unwrap_or_default();
+        let error_count = self.errors().len();
+        let fields = self.reader.fields(node, "a rule", &RULE_FIELDS);
+        let record = self.reader.string(&fields, "record").unwrap_or_default();
+        let alert = self.reader.string(&fields, "alert").unwrap_or_default();
         let is_recording = alert.is_empty();
         let name = if is_recording { record.clone() } else { alert };
         let (record_position, alert_position) = (fields.position_of("record"), fields.position_of("alert"));
         if !record.is_empty() && !is_recording {
             let error = RuleError::new(record_position, "a rule must set either record or alert, not both");
-            self.errors.push(RuleError { related_position: Some(alert_position), ..error });
+            self.errors().push(RuleError { related_position: Some(alert_position), ..error });
         }
         if name.is_empty() {
             self.reject(
@@ -298,11 +297,10 @@ impl RuleFileParser {
         }
         let language = self.parse_language(&fields);
         let expression = self.parse_expression(&fields, language.or(group.language));
-        let for_ms = self.with_reader(|reader| reader.duration_ms(&fields, "for")).unwrap_or_default();
-        let keep_firing_for_ms =
-            self.with_reader(|reader| reader.duration_ms(&fields, "keep_firing_for")).unwrap_or_default();
-        let rule_labels = self.with_reader(|reader| reader.string_map(&fields, "labels"));
-        let annotations = self.with_reader(|reader| reader.string_map(&fields, "annotations"));
+        let for_ms = self.reader.duration_ms(&fields, "for").unwrap_or_default();
+        let keep_firing_for_ms = self.reader.duration_ms(&fields, "keep_firing_for").unwrap_or_default();
+        let rule_labels = self.reader.string_map(&fields, "labels");
+        let annotations = self.reader.string_map(&fields, "annotations");
         if !record.is_empty() {
             let alerting_fields = [
                 ("annotations", !annotations.is_empty()),
@@ -352,7 +350,7 @@ impl RuleFileParser {
             rule_labels: without_positions(&rule_labels),
             kind,
         });
-        (name, rule.filter(|_| self.errors.len() == error_count))
+        (name, rule.filter(|_| self.errors().len() == error_count))
     }
 
     fn parse_expression(
@@ -361,7 +359,7 @@ impl RuleFileParser {
         language: Option<QueryLanguage>,
     ) -> Option<RuleExpression> {
         let position = fields.position_of("expr");
-        let text = self.with_reader(|reader| reader.string(fields, "expr")).unwrap_or_default();
+        let text = self.reader.string(fields, "expr").unwrap_or_default();
         if text.is_empty() {
             self.reject(position, "the rule has no expression; set expr");
             return None;
