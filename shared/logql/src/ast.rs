@@ -1,6 +1,6 @@
 //! The LogQL syntax tree. A printed tree parses back to the same tree.
 
-use tricord_model::Matcher;
+use tricord_model::{Matcher, named_enum};
 pub use tricord_series::Comparison;
 
 /// A complete query.
@@ -52,21 +52,18 @@ pub struct LineFilter {
     pub any: Vec<LineNeedle>,
 }
 
-/// A line filter operator.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LineOp {
-    /// `|=`
-    Contains,
-    /// `!=`
-    NotContains,
-    /// `|~`, not anchored
-    Matches,
-    /// `!~`
-    NotMatches,
-    /// `|>`
-    Pattern,
-    /// `!>`
-    NotPattern,
+named_enum! {
+    /// A line filter operator.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    pub enum LineOp {
+        Contains = "|=",
+        NotContains = "!=",
+        /// The regex is not anchored.
+        Matches = "|~",
+        NotMatches = "!~",
+        Pattern = "|>",
+        NotPattern = "!>",
+    }
 }
 
 /// An operand of a line filter.
@@ -198,39 +195,27 @@ pub struct RangeAggregation {
     pub grouping: Option<Grouping>,
 }
 
-/// A range aggregation function.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum RangeOp {
-    /// `count_over_time`
-    Count,
-    /// `rate`: lines per second, or with `unwrap` the sum of the values per second
-    Rate,
-    /// `rate_counter`
-    RateCounter,
-    /// `bytes_over_time`
-    Bytes,
-    /// `bytes_rate`
-    BytesRate,
-    /// `absent_over_time`
-    Absent,
-    /// `sum_over_time`
-    Sum,
-    /// `avg_over_time`
-    Avg,
-    /// `min_over_time`
-    Min,
-    /// `max_over_time`
-    Max,
-    /// `stddev_over_time`
-    Stddev,
-    /// `stdvar_over_time`
-    Stdvar,
-    /// `quantile_over_time`
-    Quantile,
-    /// `first_over_time`
-    First,
-    /// `last_over_time`
-    Last,
+named_enum! {
+    /// A range aggregation function.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+    pub enum RangeOp {
+        Count = "count_over_time",
+        /// Lines per second, or with `unwrap` the sum of the values per second.
+        Rate = "rate",
+        RateCounter = "rate_counter",
+        Bytes = "bytes_over_time",
+        BytesRate = "bytes_rate",
+        Absent = "absent_over_time",
+        Sum = "sum_over_time",
+        Avg = "avg_over_time",
+        Min = "min_over_time",
+        Max = "max_over_time",
+        Stddev = "stddev_over_time",
+        Stdvar = "stdvar_over_time",
+        Quantile = "quantile_over_time",
+        First = "first_over_time",
+        Last = "last_over_time",
+    }
 }
 
 /// `| unwrap bytes(x) | y = "z"`
@@ -279,33 +264,23 @@ pub struct VectorAggregation {
     pub grouping: Option<Grouping>,
 }
 
-/// A vector aggregation operator.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum VectorOp {
-    /// `sum`
-    Sum,
-    /// `avg`
-    Avg,
-    /// `min`
-    Min,
-    /// `max`
-    Max,
-    /// `count`
-    Count,
-    /// `stddev`
-    Stddev,
-    /// `stdvar`
-    Stdvar,
-    /// `topk`
-    Topk,
-    /// `bottomk`
-    Bottomk,
-    /// `approx_topk`
-    ApproxTopk,
-    /// `sort`
-    Sort,
-    /// `sort_desc`
-    SortDesc,
+named_enum! {
+    /// A vector aggregation operator.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+    pub enum VectorOp {
+        Sum = "sum",
+        Avg = "avg",
+        Min = "min",
+        Max = "max",
+        Count = "count",
+        Stddev = "stddev",
+        Stdvar = "stdvar",
+        Topk = "topk",
+        Bottomk = "bottomk",
+        ApproxTopk = "approx_topk",
+        Sort = "sort",
+        SortDesc = "sort_desc",
+    }
 }
 
 /// A binary operation.

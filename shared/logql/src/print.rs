@@ -14,8 +14,8 @@ pub(crate) use tricord_model::text::quote as quoted;
 use tricord_model::text::{float_g, format_duration};
 
 use crate::ast::{
-    Binary, BinaryOp, Conversion, Expr, Extraction, Grouping, LineNeedle, LineOp, LogExpr, MetricExpr,
-    Parser, RangeAggregation, RangeOp, Side, Stage, Unwrap, VectorAggregation, VectorOp,
+    Binary, BinaryOp, Conversion, Expr, Extraction, Grouping, LineNeedle, LogExpr, MetricExpr, Parser,
+    RangeAggregation, Side, Stage, Unwrap, VectorAggregation,
 };
 
 pub use pretty::pretty;
@@ -202,66 +202,6 @@ fn format_operator(binary: &Binary) -> String {
         }
     }
     out
-}
-
-impl LineOp {
-    /// Returns the operator as written in LogQL.
-    #[must_use]
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Contains => "|=",
-            Self::NotContains => "!=",
-            Self::Matches => "|~",
-            Self::NotMatches => "!~",
-            Self::Pattern => "|>",
-            Self::NotPattern => "!>",
-        }
-    }
-}
-
-impl RangeOp {
-    /// Returns the function name as written in LogQL.
-    #[must_use]
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Count => "count_over_time",
-            Self::Rate => "rate",
-            Self::RateCounter => "rate_counter",
-            Self::Bytes => "bytes_over_time",
-            Self::BytesRate => "bytes_rate",
-            Self::Absent => "absent_over_time",
-            Self::Sum => "sum_over_time",
-            Self::Avg => "avg_over_time",
-            Self::Min => "min_over_time",
-            Self::Max => "max_over_time",
-            Self::Stddev => "stddev_over_time",
-            Self::Stdvar => "stdvar_over_time",
-            Self::Quantile => "quantile_over_time",
-            Self::First => "first_over_time",
-            Self::Last => "last_over_time",
-        }
-    }
-}
-
-impl VectorOp {
-    /// Returns the aggregation name as written in LogQL.
-    #[must_use]
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Sum => "sum",
-            Self::Avg => "avg",
-            Self::Min => "min",
-            Self::Max => "max",
-            Self::Count => "count",
-            Self::Stddev => "stddev",
-            Self::Stdvar => "stdvar",
-            Self::Topk => "topk",
-            Self::Bottomk => "bottomk",
-            Self::ApproxTopk => "approx_topk",
-            Self::Sort => "sort",
-            Self::SortDesc => "sort_desc",
-        }
-    }
 }
 
 impl BinaryOp {

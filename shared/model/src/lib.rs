@@ -30,6 +30,7 @@ mod limits;
 pub mod logs;
 mod matcher;
 mod member_kind;
+mod named_enum;
 pub mod object_pool;
 pub mod period;
 pub mod protobuf;

@@ -6,38 +6,24 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::labels::Labels;
+use crate::named_enum;
 use crate::regexp::{AnchoredPattern, MatcherError, escape_regexp};
 
 /// Maximum number of values in a matcher that preselects series. A longer list is too expensive to compile.
 const MAX_PRESELECTED_VALUES: usize = 500;
 
-/// The comparison operator of a matcher.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub enum MatchOp {
-    /// `=`
-    #[serde(rename = "=")]
-    Equal,
-    /// `!=`
-    #[serde(rename = "!=")]
-    NotEqual,
-    /// `=~`
-    #[serde(rename = "=~")]
-    Regex,
-    /// `!~`
-    #[serde(rename = "!~")]
-    NotRegex,
-}
-
-impl MatchOp {
-    /// Returns the operator as written in a selector.
-    #[must_use]
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Equal => "=",
-            Self::NotEqual => "!=",
-            Self::Regex => "=~",
-            Self::NotRegex => "!~",
-        }
+named_enum! {
+    /// The comparison operator of a matcher.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+    pub enum MatchOp {
+        #[serde(rename = "=")]
+        Equal = "=",
+        #[serde(rename = "!=")]
+        NotEqual = "!=",
+        #[serde(rename = "=~")]
+        Regex = "=~",
+        #[serde(rename = "!~")]
+        NotRegex = "!~",
     }
 }
 

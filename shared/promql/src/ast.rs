@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use tricord_model::Matcher;
+use tricord_model::{Matcher, named_enum};
 
 pub use crate::value_type::ValueType;
 
@@ -90,82 +90,43 @@ impl PartialEq for NumberLiteral {
     }
 }
 
-/// A unary operator.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum UnaryOp {
-    /// `+`
-    Plus,
-    /// `-`
-    Minus,
+named_enum! {
+    /// A unary operator.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+    pub enum UnaryOp {
+        Plus = "+",
+        Minus = "-",
+    }
 }
 
-/// A binary operator. See [`BinaryOp::precedence`] for the order of operations.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum BinaryOp {
-    /// `+`
-    Add,
-    /// `-`
-    Sub,
-    /// `*`
-    Mul,
-    /// `/`
-    Div,
-    /// `%`
-    Mod,
-    /// `^`
-    Pow,
-    /// `atan2`
-    Atan2,
-    /// `==`
-    Eql,
-    /// `!=`
-    Neq,
-    /// `<`
-    Lss,
-    /// `<=`
-    Lte,
-    /// `>`
-    Gtr,
-    /// `>=`
-    Gte,
-    /// `and`
-    And,
-    /// `or`
-    Or,
-    /// `unless`
-    Unless,
-    /// `</`, keeps the part of a histogram below a bound
-    TrimUpper,
-    /// `>/`, keeps the part of a histogram above a bound
-    TrimLower,
+named_enum! {
+    /// A binary operator. See [`BinaryOp::precedence`] for the order of operations.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+    pub enum BinaryOp {
+        Add = "+",
+        Sub = "-",
+        Mul = "*",
+        Div = "/",
+        Mod = "%",
+        Pow = "^",
+        Atan2 = "atan2",
+        Eql = "==",
+        Neq = "!=",
+        Lss = "<",
+        Lte = "<=",
+        Gtr = ">",
+        Gte = ">=",
+        And = "and",
+        Or = "or",
+        Unless = "unless",
+        /// Keeps the part of a histogram below a bound.
+        TrimUpper = "</",
+        /// Keeps the part of a histogram above a bound.
+        TrimLower = ">/",
+    }
 }
 
 impl BinaryOp {
-    /// Returns the operator in PromQL syntax.
-    #[must_use]
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Add => "+",
-            Self::Sub => "-",
-            Self::Mul => "*",
-            Self::Div => "/",
-            Self::Mod => "%",
-            Self::Pow => "^",
-            Self::Atan2 => "atan2",
-            Self::Eql => "==",
-            Self::Neq => "!=",
-            Self::Lss => "<",
-            Self::Lte => "<=",
-            Self::Gtr => ">",
-            Self::Gte => ">=",
-            Self::And => "and",
-            Self::Or => "or",
-            Self::Unless => "unless",
-            Self::TrimUpper => "</",
-            Self::TrimLower => ">/",
-        }
-    }
-
     /// Returns the precedence, from 1 (`or`, the lowest) to 6 (`^`, the highest).
     #[must_use]
     pub fn precedence(self) -> u8 {
@@ -258,62 +219,29 @@ fn canonical_bits(value: f64) -> u64 {
     if value.is_nan() { f64::NAN.to_bits() } else { value.to_bits() }
 }
 
-/// Aggregation operators.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum AggregateOp {
-    /// `sum`
-    Sum,
-    /// `avg`
-    Avg,
-    /// `count`
-    Count,
-    /// `min`
-    Min,
-    /// `max`
-    Max,
-    /// `group`
-    Group,
-    /// `stddev`
-    Stddev,
-    /// `stdvar`
-    Stdvar,
-    /// `topk`
-    Topk,
-    /// `bottomk`
-    Bottomk,
-    /// `count_values`
-    CountValues,
-    /// `quantile`
-    Quantile,
-    /// `limitk`
-    Limitk,
-    /// `limit_ratio`
-    LimitRatio,
+named_enum! {
+    /// Aggregation operators.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, serde::Serialize, serde::Deserialize)]
+    #[serde(rename_all = "snake_case")]
+    pub enum AggregateOp {
+        Sum = "sum",
+        Avg = "avg",
+        Count = "count",
+        Min = "min",
+        Max = "max",
+        Group = "group",
+        Stddev = "stddev",
+        Stdvar = "stdvar",
+        Topk = "topk",
+        Bottomk = "bottomk",
+        CountValues = "count_values",
+        Quantile = "quantile",
+        Limitk = "limitk",
+        LimitRatio = "limit_ratio",
+    }
 }
 
 impl AggregateOp {
-    /// Returns the operator's PromQL keyword.
-    #[must_use]
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Sum => "sum",
-            Self::Avg => "avg",
-            Self::Count => "count",
-            Self::Min => "min",
-            Self::Max => "max",
-            Self::Group => "group",
-            Self::Stddev => "stddev",
-            Self::Stdvar => "stdvar",
-            Self::Topk => "topk",
-            Self::Bottomk => "bottomk",
-            Self::CountValues => "count_values",
-            Self::Quantile => "quantile",
-            Self::Limitk => "limitk",
-            Self::LimitRatio => "limit_ratio",
-        }
-    }
-
     /// Returns whether the operator takes a parameter before its operand.
     #[must_use]
     pub fn takes_param(self) -> bool {

@@ -13,7 +13,7 @@ use tricord_model::{METRIC_NAME, text};
 
 use crate::ast::{
     Aggregate, AtModifier, Binary, BinaryOp, Cardinality, Duration, DurationExpr, Expr, ExprKind, Grouping,
-    MatrixSelector, NumberLiteral, RangeMode, Subquery, UnaryOp, VectorMatching, VectorSelector,
+    MatrixSelector, NumberLiteral, RangeMode, Subquery, VectorMatching, VectorSelector,
 };
 
 impl Display for Expr {
@@ -36,17 +36,6 @@ impl Display for Expr {
             // Not valid PromQL. It appears in `explain` output, but a `Remote` node is never sent to a data
             // node.
             ExprKind::Remote(remote) => write!(f, "<part {}>", remote.id),
-        }
-    }
-}
-
-impl UnaryOp {
-    /// Returns the operator in PromQL syntax.
-    #[must_use]
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Plus => "+",
-            Self::Minus => "-",
         }
     }
 }

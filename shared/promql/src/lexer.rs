@@ -428,27 +428,12 @@ fn is_alphanumeric(c: char) -> bool {
 }
 
 fn lookup_keyword(word: &str) -> Option<TokenKind> {
-    use AggregateOp as A;
     use Keyword as K;
     Some(match word {
         "and" => TokenKind::Op(BinaryOp::And),
         "or" => TokenKind::Op(BinaryOp::Or),
         "unless" => TokenKind::Op(BinaryOp::Unless),
         "atan2" => TokenKind::Op(BinaryOp::Atan2),
-        "sum" => TokenKind::Aggregate(A::Sum),
-        "avg" => TokenKind::Aggregate(A::Avg),
-        "count" => TokenKind::Aggregate(A::Count),
-        "min" => TokenKind::Aggregate(A::Min),
-        "max" => TokenKind::Aggregate(A::Max),
-        "group" => TokenKind::Aggregate(A::Group),
-        "stddev" => TokenKind::Aggregate(A::Stddev),
-        "stdvar" => TokenKind::Aggregate(A::Stdvar),
-        "topk" => TokenKind::Aggregate(A::Topk),
-        "bottomk" => TokenKind::Aggregate(A::Bottomk),
-        "count_values" => TokenKind::Aggregate(A::CountValues),
-        "quantile" => TokenKind::Aggregate(A::Quantile),
-        "limitk" => TokenKind::Aggregate(A::Limitk),
-        "limit_ratio" => TokenKind::Aggregate(A::LimitRatio),
         "offset" => TokenKind::Keyword(K::Offset),
         "anchored" => TokenKind::Keyword(K::Anchored),
         "smoothed" => TokenKind::Keyword(K::Smoothed),
@@ -467,6 +452,6 @@ fn lookup_keyword(word: &str) -> Option<TokenKind> {
         "step" => TokenKind::Step,
         "range" => TokenKind::Range,
         "inf" | "nan" => TokenKind::Number,
-        _ => return None,
+        _ => TokenKind::Aggregate(AggregateOp::from_name(word)?),
     })
 }

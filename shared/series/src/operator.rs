@@ -1,5 +1,7 @@
 //! Arithmetic and comparison operators on sample values.
 
+use tricord_model::named_enum;
+
 /// An arithmetic operator. Results follow IEEE 754 unless stated otherwise.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ArithmeticOperator {
@@ -39,24 +41,20 @@ impl ArithmeticOperator {
     }
 }
 
-/// A comparison operator. If an operand is NaN, only `!=` is true.
-///
-/// LogQL's public syntax tree re-exports this type, so its methods, its variants and their order must not
-/// change.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Comparison {
-    /// `==`
-    Equal,
-    /// `!=`
-    NotEqual,
-    /// `>`
-    Greater,
-    /// `>=`
-    GreaterOrEqual,
-    /// `<`
-    Less,
-    /// `<=`
-    LessOrEqual,
+named_enum! {
+    /// A comparison operator. If an operand is NaN, only `!=` is true.
+    ///
+    /// LogQL's public syntax tree re-exports this type, so its methods, its variants and their order must not
+    /// change.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+    pub enum Comparison {
+        Equal = "==",
+        NotEqual = "!=",
+        Greater = ">",
+        GreaterOrEqual = ">=",
+        Less = "<",
+        LessOrEqual = "<=",
+    }
 }
 
 impl Comparison {
@@ -71,19 +69,6 @@ impl Comparison {
             Self::LessOrEqual => left <= right,
             Self::Greater => left > right,
             Self::GreaterOrEqual => left >= right,
-        }
-    }
-
-    /// Returns the operator's symbol.
-    #[must_use]
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Equal => "==",
-            Self::NotEqual => "!=",
-            Self::Less => "<",
-            Self::LessOrEqual => "<=",
-            Self::Greater => ">",
-            Self::GreaterOrEqual => ">=",
         }
     }
 }

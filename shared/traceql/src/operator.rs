@@ -2,28 +2,30 @@
 
 use std::fmt;
 
+use tricord_model::named_enum;
 use tricord_series::{ArithmeticOperator, Comparison};
 
-/// A binary operator.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[expect(missing_docs, reason = "the variant names are self-explanatory")]
-pub enum Op {
-    And,
-    Or,
-    Equal,
-    NotEqual,
-    Less,
-    LessOrEqual,
-    Greater,
-    GreaterOrEqual,
-    Regex,
-    NotRegex,
-    Add,
-    Subtract,
-    Multiply,
-    Divide,
-    Modulo,
-    Power,
+named_enum! {
+    /// A binary operator.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    pub enum Op {
+        And = "&&",
+        Or = "||",
+        Equal = "=",
+        NotEqual = "!=",
+        Less = "<",
+        LessOrEqual = "<=",
+        Greater = ">",
+        GreaterOrEqual = ">=",
+        Regex = "=~",
+        NotRegex = "!~",
+        Add = "+",
+        Subtract = "-",
+        Multiply = "*",
+        Divide = "/",
+        Modulo = "%",
+        Power = "^",
+    }
 }
 
 impl Op {
@@ -73,33 +75,10 @@ impl Op {
             other => other,
         }
     }
-
-    /// Returns the operator's symbol.
-    #[must_use]
-    pub fn sign(self) -> &'static str {
-        match self {
-            Self::And => "&&",
-            Self::Or => "||",
-            Self::Equal => "=",
-            Self::NotEqual => "!=",
-            Self::Less => "<",
-            Self::LessOrEqual => "<=",
-            Self::Greater => ">",
-            Self::GreaterOrEqual => ">=",
-            Self::Regex => "=~",
-            Self::NotRegex => "!~",
-            Self::Add => "+",
-            Self::Subtract => "-",
-            Self::Multiply => "*",
-            Self::Divide => "/",
-            Self::Modulo => "%",
-            Self::Power => "^",
-        }
-    }
 }
 
 impl fmt::Display for Op {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.sign())
+        f.write_str(self.as_str())
     }
 }

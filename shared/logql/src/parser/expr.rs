@@ -2,8 +2,8 @@
 
 use super::{ParseError, ParseResult, Parser, literal};
 use crate::ast::{
-    Binary, BinaryOp, Comparison, Expr, Grouping, LabelReplace, MetricExpr, Side, VectorAggregation,
-    VectorMatching, VectorOp,
+    Binary, BinaryOp, Comparison, Expr, Grouping, LabelReplace, MetricExpr, RangeOp, Side,
+    VectorAggregation, VectorMatching, VectorOp,
 };
 use crate::parser::lexer::TokenKind;
 
@@ -135,7 +135,7 @@ impl Parser<'_> {
                 Ok(inner)
             }
             TokenKind::Function("label_replace") => self.parse_label_replace(),
-            TokenKind::Function(name) => match lookup_vector_op(name) {
+            TokenKind::Function(name) => match VectorOp::from_name(name) {
                 Some(op) => self.parse_vector_aggregation(op),
                 None => self.parse_leaf(),
             },
@@ -160,7 +160,7 @@ impl Parser<'_> {
             TokenKind::Function("variants") => {
                 return Err(ParseError("multi variant queries are disabled for this instance".to_owned()));
             }
-            TokenKind::Function(name) => match super::range::lookup_range_op(name) {
+            TokenKind::Function(name) => match RangeOp::from_name(name) {
                 Some(op) => MetricExpr::Range(self.parse_range_aggregation(op)?),
                 None => return Err(self.unexpected_token("")),
             },
@@ -297,22 +297,4 @@ fn parse_vector_param(op: VectorOp, param: Option<&str>) -> Result<Option<u64>, 
         Ok(Ok(value)) => Ok(Some(value)),
         _ => Err(format!("invalid parameter {name}({param},")),
     }
-}
-
-fn lookup_vector_op(name: &str) -> Option<VectorOp> {
-    let all = [
-        VectorOp::Sum,
-        VectorOp::Avg,
-        VectorOp::Min,
-        VectorOp::Max,
-        VectorOp::Count,
-        VectorOp::Stddev,
-        VectorOp::Stdvar,
-        VectorOp::Topk,
-        VectorOp::Bottomk,
-        VectorOp::ApproxTopk,
-        VectorOp::Sort,
-        VectorOp::SortDesc,
-    ];
-    all.into_iter().find(|op| op.as_str() == name)
 }

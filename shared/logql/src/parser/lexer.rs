@@ -4,6 +4,7 @@
 use tricord_model::QueryLengthLimit;
 
 use super::{MAX_QUERY_BYTES, literal};
+use crate::ast::{RangeOp, VectorOp};
 
 /// The type and value of a token.
 #[derive(Clone, Debug, PartialEq)]
@@ -74,43 +75,9 @@ const KEYWORDS: [&str; 22] = [
     "without",
 ];
 
-/// Names that are functions only before `(`, `by (` or `without (`. Anywhere else, they are label names.
-const FUNCTIONS: [&str; 34] = [
-    "absent_over_time",
-    "approx_topk",
-    "avg",
-    "avg_over_time",
-    "bottomk",
-    "bytes",
-    "bytes_over_time",
-    "bytes_rate",
-    "count",
-    "count_over_time",
-    "duration",
-    "duration_seconds",
-    "first_over_time",
-    "ip",
-    "label_replace",
-    "last_over_time",
-    "max",
-    "max_over_time",
-    "min",
-    "min_over_time",
-    "quantile_over_time",
-    "rate",
-    "rate_counter",
-    "sort",
-    "sort_desc",
-    "stddev",
-    "stddev_over_time",
-    "stdvar",
-    "stdvar_over_time",
-    "sum",
-    "sum_over_time",
-    "topk",
-    "variants",
-    "vector",
-];
+/// The functions that are neither a [`RangeOp`] nor a [`VectorOp`].
+const OTHER_FUNCTIONS: [&str; 7] =
+    ["bytes", "duration", "duration_seconds", "ip", "label_replace", "variants", "vector"];
 
 /// Splits a query into tokens. The last token is [`TokenKind::End`] or [`TokenKind::Error`]. Returns `None` if the
 /// query is too long.
@@ -256,10 +223,18 @@ fn lex_number(rest: &str, start: usize) -> LexedToken<'_> {
     token(TokenKind::Number(&rest[..len]), len, false)
 }
 
+/// Returns the function name that equals `word`, ignoring case.
+fn lookup_function(word: &str) -> Option<&'static str> {
+    let range_ops = RangeOp::ALL.iter().map(|op| op.as_str());
+    let vector_ops = VectorOp::ALL.iter().map(|op| op.as_str());
+    range_ops.chain(vector_ops).chain(OTHER_FUNCTIONS).find(|name| name.eq_ignore_ascii_case(word))
+}
+
+/// Marks the function names before `(`, `by (` or `without (`. Anywhere else, they are label names.
 fn mark_function_names(tokens: &mut [Token<'_>]) {
     for index in 0..tokens.len() {
         let Some(Token { kind: TokenKind::Ident(word), .. }) = tokens.get(index) else { continue };
-        let Some(name) = FUNCTIONS.iter().find(|name| name.eq_ignore_ascii_case(word)) else { continue };
+        let Some(name) = lookup_function(word) else { continue };
         let is_word = |index: usize, expected| {
             tokens.get(index).is_some_and(|token| token.kind == TokenKind::Word(expected))
         };

@@ -165,24 +165,3 @@ fn is_valid_unwrap_usage(op: RangeOp, has_unwrap: bool) -> bool {
         _ => has_unwrap,
     }
 }
-
-pub(super) fn lookup_range_op(name: &str) -> Option<RangeOp> {
-    let all = [
-        RangeOp::Count,
-        RangeOp::Rate,
-        RangeOp::RateCounter,
-        RangeOp::Bytes,
-        RangeOp::BytesRate,
-        RangeOp::Absent,
-        RangeOp::Sum,
-        RangeOp::Avg,
-        RangeOp::Min,
-        RangeOp::Max,
-        RangeOp::Stddev,
-        RangeOp::Stdvar,
-        RangeOp::Quantile,
-        RangeOp::First,
-        RangeOp::Last,
-    ];
-    all.into_iter().find(|op| op.as_str() == name)
-}

@@ -34,10 +34,7 @@ impl Parser<'_> {
 
     pub(super) fn peek_match_op(&self) -> Option<MatchOp> {
         match self.peek() {
-            TokenKind::Word("=") => Some(MatchOp::Equal),
-            TokenKind::Word("!=") => Some(MatchOp::NotEqual),
-            TokenKind::Word("=~") => Some(MatchOp::Regex),
-            TokenKind::Word("!~") => Some(MatchOp::NotRegex),
+            TokenKind::Word(word) => MatchOp::from_name(word),
             _ => None,
         }
     }
@@ -63,12 +60,7 @@ impl Parser<'_> {
 
     fn peek_line_op(&self) -> Option<LineOp> {
         match self.peek() {
-            TokenKind::Word("|=") => Some(LineOp::Contains),
-            TokenKind::Word("!=") => Some(LineOp::NotContains),
-            TokenKind::Word("|~") => Some(LineOp::Matches),
-            TokenKind::Word("!~") => Some(LineOp::NotMatches),
-            TokenKind::Word("|>") => Some(LineOp::Pattern),
-            TokenKind::Word("!>") => Some(LineOp::NotPattern),
+            TokenKind::Word(word) => LineOp::from_name(word),
             _ => None,
         }
     }

@@ -3,7 +3,7 @@
 use proptest::prelude::*;
 
 use super::*;
-use crate::ast::{AggregateOp, Call, VectorMatching};
+use crate::ast::{AggregateOp, Call, UnaryOp, VectorMatching};
 use crate::functions::Function;
 use crate::parser::parse;
 use tricord_model::{MatchOp, Matcher};

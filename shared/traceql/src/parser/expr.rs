@@ -15,25 +15,15 @@ const POWER_PRECEDENCE: u8 = 4;
 
 /// Returns the binary operator for a symbol, with its precedence.
 pub(super) fn binary_operator(symbol: &str) -> Option<(Op, u8)> {
-    Some(match symbol {
-        "&&" => (Op::And, LOGICAL_PRECEDENCE),
-        "||" => (Op::Or, LOGICAL_PRECEDENCE),
-        "=" => (Op::Equal, COMPARISON_PRECEDENCE),
-        "!=" => (Op::NotEqual, COMPARISON_PRECEDENCE),
-        "<" => (Op::Less, COMPARISON_PRECEDENCE),
-        "<=" => (Op::LessOrEqual, COMPARISON_PRECEDENCE),
-        ">" => (Op::Greater, COMPARISON_PRECEDENCE),
-        ">=" => (Op::GreaterOrEqual, COMPARISON_PRECEDENCE),
-        "=~" => (Op::Regex, COMPARISON_PRECEDENCE),
-        "!~" => (Op::NotRegex, COMPARISON_PRECEDENCE),
-        "+" => (Op::Add, ADDITIVE_PRECEDENCE),
-        "-" => (Op::Subtract, ADDITIVE_PRECEDENCE),
-        "*" => (Op::Multiply, MULTIPLICATIVE_PRECEDENCE),
-        "/" => (Op::Divide, MULTIPLICATIVE_PRECEDENCE),
-        "%" => (Op::Modulo, MULTIPLICATIVE_PRECEDENCE),
-        "^" => (Op::Power, POWER_PRECEDENCE),
-        _ => return None,
-    })
+    let op = Op::from_name(symbol)?;
+    let precedence = match op {
+        Op::And | Op::Or => LOGICAL_PRECEDENCE,
+        Op::Add | Op::Subtract => ADDITIVE_PRECEDENCE,
+        Op::Multiply | Op::Divide | Op::Modulo => MULTIPLICATIVE_PRECEDENCE,
+        Op::Power => POWER_PRECEDENCE,
+        _ => COMPARISON_PRECEDENCE,
+    };
+    Some((op, precedence))
 }
 
 impl QueryParser<'_> {

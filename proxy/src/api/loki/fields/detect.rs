@@ -11,7 +11,7 @@ use tricord_logql::ast::{LogExpr, Parser, Stage};
 use tricord_logql::pipeline::{LabelCategory, Pipeline, PipelineInput, RequiredLabels, push_sanitized_name};
 use tricord_model::Labels;
 
-use super::value_type::{FieldValueType, VALUE_TYPES};
+use super::value_type::FieldValueType;
 
 /// The label that a parser sets when it fails on a line.
 const ERROR_LABEL: &str = "__error__";
@@ -22,7 +22,7 @@ const EXTRACTED_SUFFIX: &str = "_extracted";
 #[derive(Debug, Default)]
 pub(super) struct DetectedField {
     /// Number of observed values per type.
-    type_counts: [u64; VALUE_TYPES.len()],
+    type_counts: [u64; FieldValueType::ALL.len()],
     types_by_value: foldhash::HashMap<String, FieldValueType>,
     /// The distinct values, in order of first occurrence.
     ordered_values: Vec<String>,
@@ -44,7 +44,7 @@ impl DetectedField {
     /// Returns the most frequent type, so that one outlier does not change how the field is displayed.
     fn dominant_type(&self) -> FieldValueType {
         let mut best = FieldValueType::String;
-        for kind in VALUE_TYPES.into_iter().rev() {
+        for &kind in FieldValueType::ALL.iter().rev() {
             if self.type_counts[kind as usize] > self.type_counts[best as usize] {
                 best = kind;
             }

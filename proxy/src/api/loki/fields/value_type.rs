@@ -1,41 +1,22 @@
 //! Infers the type of a detected field's value from its text.
 
 use tricord_logql::pipeline::{parse_bytes, parse_duration};
+use tricord_model::named_enum;
 
-/// The type of a field value. More specific types come first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum FieldValueType {
-    Int,
-    Float,
-    Boolean,
-    Duration,
-    Bytes,
-    String,
+named_enum! {
+    /// The type of a field value. More specific types come first.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+    pub(super) enum FieldValueType {
+        Int = "int",
+        Float = "float",
+        Boolean = "boolean",
+        Duration = "duration",
+        Bytes = "bytes",
+        String = "string",
+    }
 }
 
-/// All types, in declaration order.
-pub(super) const VALUE_TYPES: [FieldValueType; 6] = [
-    FieldValueType::Int,
-    FieldValueType::Float,
-    FieldValueType::Boolean,
-    FieldValueType::Duration,
-    FieldValueType::Bytes,
-    FieldValueType::String,
-];
-
 impl FieldValueType {
-    /// Returns the type's name in responses.
-    pub(super) fn as_str(self) -> &'static str {
-        match self {
-            Self::Int => "int",
-            Self::Float => "float",
-            Self::Boolean => "boolean",
-            Self::Duration => "duration",
-            Self::Bytes => "bytes",
-            Self::String => "string",
-        }
-    }
-
     pub(super) fn infer_from(value: &str) -> Self {
         if value.parse::<i64>().is_ok() {
             Self::Int
