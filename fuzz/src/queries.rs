@@ -12,7 +12,7 @@ use tricord_promql::format::pretty;
 use tricord_promql::json::to_json;
 use tricord_promql::parser::{ParserOptions, parse, parse_selector};
 use tricord_proxy::api::params::RequestParams;
-use tricord_proxy::api::{GrafanaOrigin, RequestContext, fuzz_connect_request, fuzz_parameters};
+use tricord_proxy::api::{RequestContext, fuzz_connect_request, fuzz_parameters};
 use tricord_proxy::is_read_request;
 use tricord_testkit::remote_read::{ReadQuery, remote_read_body};
 use tricord_trace_analysis::source_links::fuzz_stack_trace;
@@ -162,16 +162,7 @@ fn fuzz_query_string(input: &[u8]) {
             (params.time(name), params.duration(name), params.count(name), parse_duration(params.get(name)));
     }
     let now_ms = 1_700_000_000_000;
-    fuzz_parameters(&RequestContext {
-        tenants: Default::default(),
-        params,
-        origin: GrafanaOrigin::default(),
-        precondition: Default::default(),
-        has_no_store_header: false,
-        allows_partial: false,
-        now_ms,
-        warnings: Default::default(),
-    });
+    fuzz_parameters(&RequestContext { params, now_ms, ..RequestContext::default() });
 }
 
 fn fuzz_form(input: &[u8]) {

@@ -23,7 +23,7 @@ use crate::state::Proxy;
 const MAX_FORM_BYTES: usize = 4 << 20;
 
 /// The parsed parts of a request that handlers use.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct RequestContext {
     /// The tenants whose data is queried, or the archive of the snapshot that the request names.
     pub tenants: TenantSet,
@@ -151,17 +151,7 @@ impl RequestContext {
             }
             None => RequestParams::parse(&[query_string]),
         };
-        let params = with_clusters_header(params, &parts.headers);
-        Ok(Self {
-            tenants,
-            allows_partial: allows_partial(&params, &parts.headers)?,
-            params,
-            origin: GrafanaOrigin::from_headers(&parts.headers),
-            precondition: Precondition::from_if_match(parts.headers.get_all("if-match")),
-            has_no_store_header: has_no_store_header(&parts.headers),
-            now_ms: now_ms(),
-            warnings: QueryWarnings::default(),
-        })
+        Self::new(tenants, &parts.headers, params)
     }
 
     /// Parses a request and resolves its tenants. The future is boxed, because every handler awaits it.
@@ -190,7 +180,16 @@ impl RequestContext {
         headers: &HeaderMap,
         params: Vec<(String, String)>,
     ) -> Result<Self, Error> {
-        let (tenants, params) = (read_tenants(headers)?, RequestParams::with_form(params, b""));
+        Self::new(read_tenants(headers)?, headers, RequestParams::with_form(params, b""))
+    }
+
+    /// Creates a context that has only the parameters of a query string.
+    #[cfg(test)]
+    pub(super) fn from_query_string(text: &str) -> Self {
+        Self { params: RequestParams::parse(&[text.as_bytes()]), ..Self::default() }
+    }
+
+    fn new(tenants: TenantSet, headers: &HeaderMap, params: RequestParams) -> Result<Self, Error> {
         let params = with_clusters_header(params, headers);
         Ok(Self {
             tenants,

@@ -288,23 +288,10 @@ mod tests {
     use tricord_fragment::trace::SearchQuery;
 
     use super::*;
-    use crate::api::context::GrafanaOrigin;
-    use crate::api::params::RequestParams;
     use crate::http_status::HttpStatus;
 
     fn parse(text: &str) -> Result<SearchQuery, Error> {
-        let params = RequestParams::parse(&[text.as_bytes()]);
-        let context = RequestContext {
-            tenants: Default::default(),
-            params,
-            origin: GrafanaOrigin::default(),
-            precondition: Default::default(),
-            has_no_store_header: false,
-            allows_partial: false,
-            now_ms: 0,
-            warnings: Default::default(),
-        };
-        match parse_search(&context)? {
+        match parse_search(&RequestContext::from_query_string(text))? {
             TraceSearchRequest::Conditions(query) => Ok(query),
             TraceSearchRequest::Traceql(query) => panic!("{query:?}"),
         }

@@ -141,22 +141,11 @@ pub(super) fn is_forward(params: &RequestParams) -> Result<bool, Error> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::context::GrafanaOrigin;
 
     const NOW_MS: i64 = 1_700_000_000_000;
 
     fn context(text: &str) -> RequestContext {
-        let params = RequestParams::parse(&[text.as_bytes()]);
-        RequestContext {
-            tenants: Default::default(),
-            params,
-            origin: GrafanaOrigin::default(),
-            precondition: Default::default(),
-            has_no_store_header: false,
-            allows_partial: false,
-            now_ms: NOW_MS,
-            warnings: Default::default(),
-        }
+        RequestContext { now_ms: NOW_MS, ..RequestContext::from_query_string(text) }
     }
 
     fn range_in_seconds(text: &str) -> Option<(i64, i64)> {

@@ -252,22 +252,10 @@ fn parse_step_ns(context: &RequestContext, range_ns: i64) -> Result<i64, Error> 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::context::GrafanaOrigin;
-    use crate::api::params::RequestParams;
     use crate::api::tempo::messages::step_timestamp_ms;
 
     fn context(text: &str) -> RequestContext {
-        let params = RequestParams::parse(&[text.as_bytes()]);
-        RequestContext {
-            tenants: Default::default(),
-            params,
-            origin: GrafanaOrigin::default(),
-            precondition: Default::default(),
-            has_no_store_header: false,
-            allows_partial: false,
-            now_ms: 3_600_000,
-            warnings: Default::default(),
-        }
+        RequestContext { now_ms: 3_600_000, ..RequestContext::from_query_string(text) }
     }
 
     #[test]
