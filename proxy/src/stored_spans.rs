@@ -103,10 +103,8 @@ mod tests {
             start_ns,
             end_ns: start_ns + 1,
             resource: resource.encode_to_vec().into(),
-            resource_schema_url: String::new(),
-            scope: Bytes::new(),
-            scope_schema_url: String::new(),
             span: span.encode_to_vec().into(),
+            ..SpanRecord::default()
         }
     }
 

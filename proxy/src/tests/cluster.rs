@@ -8,7 +8,6 @@ use std::time::{Duration, Instant};
 use axum::Router;
 use axum::body::{Body, to_bytes};
 use axum::http::{HeaderMap, Request, StatusCode};
-use bytes::Bytes;
 use futures::StreamExt;
 use parking_lot::Mutex;
 use serde_json::Value;
@@ -191,11 +190,7 @@ fn run_fragment(storage: &MemoryStorage, body: &FragmentBody) -> Result<Partial,
             span_id: [1; 8],
             start_ns: 1,
             end_ns: 2,
-            resource: Bytes::new(),
-            resource_schema_url: String::new(),
-            scope: Bytes::new(),
-            scope_schema_url: String::new(),
-            span: Bytes::new(),
+            ..SpanRecord::default()
         }])),
         FragmentBody::TraceSearch(_) | FragmentBody::Traceql(_) => {
             let found = |id| TraceSummary { trace_id: [id; 16], ..TraceSummary::default() };
@@ -228,11 +223,7 @@ fn run_promql(
             (PartialBody::Columns(columns), annotations, stats)
         }
         Some(spec) => {
-            let param = match spec.param.as_slice() {
-                [] => AggregateParam::None,
-                [value] => AggregateParam::Constant(*value),
-                values => AggregateParam::Steps(values.to_vec()),
-            };
+            let param = AggregateParam::from_values(&spec.param);
             let spec = PartialSpec::with_node_numbers(spec.op, spec.grouping.clone(), param, nodes);
             let operand = decode_operand(&fragment.operand, &expr);
             let remote_parts =
@@ -428,6 +419,14 @@ impl FakeCluster {
             let logs = MemoryLogs { streams: streams.to_vec(), shards };
             node.tenant_data.lock().insert(tenant.to_owned(), (by_shard.clone(), logs));
         }
+    }
+
+    /// Marks the other nodes as dead, so that the first node loses its lease and may have stale data.
+    pub(super) fn lose_all_but_first_node(&self) {
+        let mut map = ShardMap { version: 2, min_insync: 2, ..(*self.handle.map()).clone() };
+        map.nodes.iter_mut().filter(|node| node.id != NodeId(1)).for_each(|node| node.alive = false);
+        assert!(self.handle.set_map(map));
+        self.nodes[0].lease_expired.store(true, Ordering::Relaxed);
     }
 
     pub(super) fn router(&self) -> Router {

@@ -129,12 +129,7 @@ async fn shard_corrupt_on_all_replicas_gives_partial_result() {
 async fn last_replica_serves_with_staleness_warning() {
     let cluster = FakeCluster::new(&example_series(), 3, 3, 3);
     let (_, complete) = cluster.get("/api/v1/query?query=count(up)&time=400").await;
-    let mut map = (*cluster.handle.map()).clone();
-    map.version = 2;
-    map.min_insync = 2;
-    map.nodes.iter_mut().filter(|node| node.id != NodeId(1)).for_each(|node| node.alive = false);
-    assert!(cluster.handle.set_map(map));
-    cluster.nodes[0].lease_expired.store(true, Ordering::Relaxed);
+    cluster.lose_all_but_first_node();
     cluster.nodes[1..].iter().for_each(|node| node.hangs.store(true, Ordering::Relaxed));
     let warning =
         "partial result: shards 0-2 may be missing the newest writes because too few replicas are live";

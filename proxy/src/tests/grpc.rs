@@ -6,7 +6,6 @@ use axum::body::Body;
 use axum::http::{HeaderMap, Request, Response, StatusCode};
 use http_body_util::BodyExt;
 use tower::ServiceExt;
-use tricord_model::NodeId;
 
 use super::cluster::{FakeCluster, example_series};
 
@@ -44,12 +43,7 @@ async fn trailers_report_stale_shards_and_errors() {
     assert!(bytes > 0 && trailers["grpc-status"] == "0", "{trailers:?}");
     assert!(!trailers.contains_key("x-tricord-behind-shards"));
 
-    let mut map = (*cluster.handle.map()).clone();
-    map.version = 2;
-    map.min_insync = 2;
-    map.nodes.iter_mut().filter(|node| node.id != NodeId(1)).for_each(|node| node.alive = false);
-    assert!(cluster.handle.set_map(map));
-    cluster.nodes[0].lease_expired.store(true, Ordering::Relaxed);
+    cluster.lose_all_but_first_node();
     let (_, trailers) = read_response(send(&cluster, search_request("{}")).await).await;
     assert_eq!(trailers["grpc-status"], "14");
 

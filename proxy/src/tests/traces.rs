@@ -1,11 +1,8 @@
 //! Tests of the Tempo, Jaeger and trace analysis APIs.
 
-use std::sync::atomic::Ordering;
-
 use axum::body::Body;
 use axum::http::{Request, StatusCode};
 use serde_json::Value;
-use tricord_model::NodeId;
 
 use super::cluster::{FakeCluster, example_series, url_encode};
 
@@ -24,12 +21,7 @@ async fn search_keeps_separate_resource_groups_per_trace() {
 #[tokio::test]
 async fn all_trace_endpoints_report_stale_shards() {
     let cluster = FakeCluster::new(&example_series(), 1, 3, 3);
-    let mut map = (*cluster.handle.map()).clone();
-    map.version = 2;
-    map.min_insync = 2;
-    map.nodes.iter_mut().filter(|node| node.id != NodeId(1)).for_each(|node| node.alive = false);
-    assert!(cluster.handle.set_map(map));
-    cluster.nodes[0].lease_expired.store(true, Ordering::Relaxed);
+    cluster.lose_all_but_first_node();
     for path in [
         "/tempo/api/traces/1",
         "/tempo/api/v2/traces/1",

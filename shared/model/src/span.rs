@@ -27,7 +27,7 @@ impl fmt::Debug for TraceId {
 /// Keeping the messages ensures that every OTLP field is returned, even an unknown one. Ingestion and storage
 /// produce their canonical encoding, so equal spans have equal bytes. The spans of a request share their resources
 /// and scopes through reference-counted `Bytes`.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SpanRecord {
     /// The trace ID, which determines the shard.
     pub trace_id: TraceId,

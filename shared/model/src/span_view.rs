@@ -212,10 +212,8 @@ mod tests {
             start_ns: 5,
             end_ns: 5 + u64::from(id),
             resource: Bytes::from(vec![id / 2]),
-            resource_schema_url: String::new(),
-            scope: Bytes::new(),
-            scope_schema_url: String::new(),
             span: Bytes::from(vec![id; 3]),
+            ..SpanRecord::default()
         };
         (1..5).map(span).collect()
     }

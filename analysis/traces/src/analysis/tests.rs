@@ -30,10 +30,8 @@ fn record(service: &str, span: &Span) -> SpanRecord {
         start_ns: span.start_time_unix_nano,
         end_ns: span.end_time_unix_nano,
         resource: resource.encode_to_vec().into(),
-        resource_schema_url: String::new(),
-        scope: bytes::Bytes::new(),
-        scope_schema_url: String::new(),
         span: span.encode_to_vec().into(),
+        ..SpanRecord::default()
     }
 }
 

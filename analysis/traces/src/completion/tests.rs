@@ -1,6 +1,5 @@
 //! Tests of the rules that relate and link captures.
 
-use bytes::Bytes;
 use tricord_model::captures::SIGNAL_SOURCE;
 use tricord_model::protobuf::{self, attribute_text, put};
 use tricord_model::span_edit::SpanEdit;
@@ -42,10 +41,8 @@ fn parse_span(line: &str) -> SpanRecord {
         start_ns: number(4) * 1_000_000,
         end_ns: number(5) * 1_000_000,
         resource: resource.into(),
-        resource_schema_url: String::new(),
-        scope: Bytes::new(),
-        scope_schema_url: String::new(),
         span: edit.apply(&kind).into(),
+        ..SpanRecord::default()
     }
 }
 

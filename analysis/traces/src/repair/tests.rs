@@ -1,6 +1,5 @@
 //! Tests of the repairs. A span is written as its ID, its parent's ID or `-`, and its attributes.
 
-use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::proptest;
 use tricord_model::TraceId;
@@ -28,11 +27,9 @@ fn parse_span(line: &str) -> SpanRecord {
         span_id,
         start_ns: 1,
         end_ns: 2,
-        resource: Bytes::new(),
-        resource_schema_url: String::new(),
         scope: scope.into(),
-        scope_schema_url: String::new(),
         span: edit.apply(&span).into(),
+        ..SpanRecord::default()
     }
 }
 

@@ -277,10 +277,9 @@ mod tests {
             start_ns: span.start_time_unix_nano,
             end_ns: span.end_time_unix_nano,
             resource: resource.encode_to_vec().into(),
-            resource_schema_url: String::new(),
             scope: scope.encode_to_vec().into(),
-            scope_schema_url: String::new(),
             span: span.encode_to_vec().into(),
+            ..SpanRecord::default()
         }
     }
 
