@@ -80,9 +80,3 @@ pub(crate) fn path_segment(name: &str) -> Result<String, Error> {
     }
     Ok(utf8_percent_encode(name, ESCAPED).to_string())
 }
-
-/// Returns whether `name` is a label name that Prometheus 2 and Loki accept.
-pub(crate) fn is_legacy_label_name(name: &str) -> bool {
-    name.starts_with(|c: char| !c.is_ascii_digit())
-        && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
-}

@@ -79,7 +79,7 @@ fn header_attribute(text: &str, attribute_name: &str) -> Option<String> {
 }
 
 /// Parses a quoted string after its opening quote. Returns the unescaped value and the remaining input.
-fn unquote(text: &str) -> Option<(String, &str)> {
+pub(super) fn unquote(text: &str) -> Option<(String, &str)> {
     let mut value = String::new();
     let mut chars = text.char_indices();
     while let Some((offset, c)) = chars.next() {

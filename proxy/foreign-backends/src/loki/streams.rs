@@ -8,13 +8,14 @@ use serde::de::DeserializeOwned;
 use tricord_fragment::log::{LogStreamSummary, LogStreamsQuery, LogTotals, StreamDetail};
 use tricord_fragment::{Partial, PartialBody};
 use tricord_logql::ast::LogExpr;
+use tricord_model::text::is_plain_label;
 use tricord_model::{Labels, Matcher};
 
 use super::format_time;
 use crate::backend_limits::RangeSplitter;
 use crate::envelope::{ResultSeries, fetch_result, parse_data, to_labels};
 use crate::error::Error;
-use crate::request::{ApiRequest, is_legacy_label_name};
+use crate::request::ApiRequest;
 use crate::session::{BackendSession, check_bytes, check_series};
 
 /// Loki's default for `volume_max_series`.
@@ -41,7 +42,7 @@ pub(super) async fn execute(
             session.list_partial(streams, 0, PartialBody::Series).await
         }
         StreamDetail::Names => list_strings(session, "/loki/api/v1/labels", query, &selectors).await,
-        StreamDetail::Values(name) if is_legacy_label_name(name) => {
+        StreamDetail::Values(name) if is_plain_label(name) => {
             list_strings(session, &format!("/loki/api/v1/label/{name}/values"), query, &selectors).await
         }
         StreamDetail::Values(_) => Ok(Partial::new(PartialBody::Names(vec![]))),
@@ -65,7 +66,7 @@ fn format_selectors(selectors: &[Vec<Matcher>]) -> Result<Vec<String>, Error> {
 
 /// LogQL has no quoting for label names.
 fn check_label_name(name: &str) -> Result<(), Error> {
-    if is_legacy_label_name(name) {
+    if is_plain_label(name) {
         Ok(())
     } else {
         Err(Error::Unsupported(format!("{name:?} is not a valid label name for Loki members")))

@@ -10,12 +10,13 @@ use http::StatusCode;
 use serde::Deserialize;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use tricord_fragment::{CardinalityStats, CostEstimate, LabelQuery, Partial, PartialBody};
+use tricord_model::text::is_plain_label;
 use tricord_model::{Exemplar, Labels, MetricKind, MetricMetadata};
 
 use super::params::{format_selectors, with_range};
 use crate::envelope::{fetch_list, parse_data, parse_float, to_millis};
 use crate::error::Error;
-use crate::request::{ApiRequest, is_legacy_label_name};
+use crate::request::ApiRequest;
 use crate::session::{BackendSession, check_series};
 
 /// Prometheus rejects a larger `limit` for its cardinality statistics.
@@ -68,7 +69,7 @@ fn with_filter(request: ApiRequest, query: &LabelQuery) -> ApiRequest {
 /// Applies the value encoding that Prometheus 3 expects for UTF-8 label names in a path. For Prometheus 2,
 /// the result is a valid name that no series has.
 fn escape_label_name(name: &str) -> String {
-    if is_legacy_label_name(name) {
+    if is_plain_label(name) {
         return name.to_owned();
     }
     let escape = |(index, c): (usize, char)| match c {

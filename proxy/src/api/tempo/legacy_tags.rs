@@ -3,6 +3,8 @@
 use tricord_engine::Error;
 use tricord_fragment::trace::{ComparisonOp, ConditionValue, SpanCondition, SpanField};
 
+use crate::api::form::unquote;
+
 /// Maximum number of conditions in one search.
 const MAX_CONDITIONS: usize = 64;
 
@@ -20,9 +22,7 @@ pub(super) fn parse_legacy_tags(text: &str) -> Result<Vec<SpanCondition>, Error>
             rest.split_once('=').ok_or_else(|| invalid("expected key=value pairs separated by spaces"))?;
         let value;
         if let Some(quoted) = after_key.strip_prefix('"') {
-            let (inner, end) = unquote(quoted).ok_or_else(|| invalid("unterminated quoted value"))?;
-            value = inner;
-            rest = &quoted[end..];
+            (value, rest) = unquote(quoted).ok_or_else(|| invalid("unterminated quoted value"))?;
         } else {
             let end = after_key.find(char::is_whitespace).unwrap_or(after_key.len());
             value = after_key[..end].to_owned();
@@ -35,20 +35,6 @@ pub(super) fn parse_legacy_tags(text: &str) -> Result<Vec<SpanCondition>, Error>
         }
     }
     Ok(conditions)
-}
-
-/// Unescapes `text` up to the closing quote. Returns the value and the offset after that quote.
-fn unquote(text: &str) -> Option<(String, usize)> {
-    let mut out = String::new();
-    let mut chars = text.char_indices();
-    while let Some((offset, c)) = chars.next() {
-        match c {
-            '"' => return Some((out, offset + 1)),
-            '\\' => out.push(chars.next()?.1),
-            c => out.push(c),
-        }
-    }
-    None
 }
 
 fn tag_condition(key: &str, value: String) -> SpanCondition {
