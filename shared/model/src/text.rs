@@ -5,7 +5,7 @@ mod go;
 mod quoting;
 mod unquoting;
 
-use std::fmt::Write as _;
+use std::fmt::{self, Display, Formatter, Write as _};
 
 pub use encoding::{InvalidText, decode_text, decode_text_as};
 use go::non_finite_name;
@@ -17,6 +17,17 @@ pub use unquoting::{EscapeError, EscapedValue, parse_escape, unquote};
 #[must_use]
 pub fn truncate_chars(text: &str, max_chars: usize) -> &str {
     text.char_indices().nth(max_chars).map_or(text, |(end, _)| &text[..end])
+}
+
+/// Writes `items` with `separator` between them.
+pub fn write_joined<T: Display>(out: &mut Formatter<'_>, items: &[T], separator: &str) -> fmt::Result {
+    for (index, item) in items.iter().enumerate() {
+        if index > 0 {
+            out.write_str(separator)?;
+        }
+        item.fmt(out)?;
+    }
+    Ok(())
 }
 
 /// Formats a float without an exponent, using the fewest digits that round-trip.

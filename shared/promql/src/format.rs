@@ -27,7 +27,7 @@ impl Display for Expr {
             ExprKind::Aggregate(aggregate) => Display::fmt(&**aggregate, f),
             ExprKind::Call(call) => {
                 write!(f, "{}(", call.func.as_str())?;
-                write_list(f, &call.args)?;
+                text::write_joined(f, &call.args, ", ")?;
                 f.write_char(')')
             }
             ExprKind::VectorSelector(selector) => Display::fmt(selector, f),
@@ -174,16 +174,6 @@ impl Display for VectorMatching {
 
 fn format_label_list(names: &[String]) -> String {
     names.iter().map(|name| text::format_grouping_label(name)).collect::<Vec<_>>().join(", ")
-}
-
-fn write_list(f: &mut Formatter<'_>, exprs: &[Expr]) -> fmt::Result {
-    for (index, expr) in exprs.iter().enumerate() {
-        if index > 0 {
-            f.write_str(", ")?;
-        }
-        Display::fmt(expr, f)?;
-    }
-    Ok(())
 }
 
 impl Aggregate {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::{self, Display, Formatter};
 
-use tricord_model::text::quote;
+use tricord_model::text::{quote, write_joined};
 
 use crate::dialect::{Dialect, ParameterType, TemplateFunction};
 use crate::literal::Literal;
@@ -118,16 +118,6 @@ fn write_fields(names: &[Box<str>], out: &mut Formatter<'_>) -> fmt::Result {
     names.iter().try_for_each(|name| write!(out, ".{name}"))
 }
 
-fn write_joined<T: Display>(parts: &[T], separator: &str, out: &mut Formatter<'_>) -> fmt::Result {
-    for (index, part) in parts.iter().enumerate() {
-        if index > 0 {
-            out.write_str(separator)?;
-        }
-        part.fmt(out)?;
-    }
-    Ok(())
-}
-
 impl<D: Dialect> Display for Operand<D> {
     fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
         match &self.kind {
@@ -151,17 +141,17 @@ impl<D: Dialect> Display for Operand<D> {
 
 impl<D: Dialect> Display for PipelineCommand<D> {
     fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
-        write_joined(&self.operands, " ", out)
+        write_joined(out, &self.operands, " ")
     }
 }
 
 impl<D: Dialect> Display for Pipeline<D> {
     fn fmt(&self, out: &mut Formatter<'_>) -> fmt::Result {
         if !self.variables.is_empty() {
-            write_joined(&self.variables, ", ", out)?;
+            write_joined(out, &self.variables, ", ")?;
             out.write_str(if self.is_assignment { " = " } else { " := " })?;
         }
-        write_joined(&self.commands, " | ", out)
+        write_joined(out, &self.commands, " | ")
     }
 }
 

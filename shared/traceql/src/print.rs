@@ -2,23 +2,18 @@
 
 use std::fmt::{self, Display, Formatter};
 
+use tricord_model::text::write_joined;
+
 use crate::ast::{
     Aggregate, Attribute, Body, Expr, Function, Metric, MetricFunction, Op, PARENT_PREFIX, Query, Relation,
     Scope, SecondStage, Series, Spans, SpansOp, Stage, StructuralResult, is_name_terminator,
 };
 use crate::value::write_quoted;
 
-fn write_list<T: Display>(f: &mut Formatter<'_>, items: &[T], separator: &str) -> fmt::Result {
-    items.iter().enumerate().try_for_each(|(index, item)| {
-        f.write_str(if index == 0 { "" } else { separator })?;
-        item.fmt(f)
-    })
-}
-
 impl Display for Query {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
         match &self.body {
-            Body::Spans(stages) => write_list(f, stages, " | ")?,
+            Body::Spans(stages) => write_joined(f, stages, " | ")?,
             Body::Series(series) => series.fmt(f)?,
         }
         if self.hints.is_empty() {
@@ -38,7 +33,7 @@ impl Display for Stage {
             Self::Coalesce => f.write_str("coalesce()"),
             Self::Select(attributes) => {
                 f.write_str("select(")?;
-                write_list(f, attributes, ", ")?;
+                write_joined(f, attributes, ", ")?;
                 f.write_str(")")
             }
         }
@@ -55,7 +50,7 @@ impl Display for Spans {
             Self::Filter(expr) => write!(f, "{{ {expr} }}"),
             Self::Pipeline(stages) => {
                 f.write_str("(")?;
-                write_list(f, stages, " | ")?;
+                write_joined(f, stages, " | ")?;
                 f.write_str(")")
             }
             Self::Binary(op, left, right) => {
@@ -215,13 +210,13 @@ impl Display for SecondStage {
 
 impl Display for Metric {
     fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        write_list(f, &self.spans, " | ")?;
+        write_joined(f, &self.spans, " | ")?;
         write!(f, " | {}", self.function)?;
         if self.by.is_empty() {
             return Ok(());
         }
         f.write_str(" by(")?;
-        write_list(f, &self.by, ", ")?;
+        write_joined(f, &self.by, ", ")?;
         f.write_str(")")
     }
 }

@@ -1,6 +1,6 @@
 //! Pretty-prints long queries on multiple lines, as `/api/v1/format_query` does.
 
-use std::fmt::{self, Display, Formatter};
+use std::fmt;
 
 use crate::ast::{Expr, ExprKind};
 
@@ -14,15 +14,6 @@ const MAX_LINE_BYTES: usize = 100;
 #[must_use]
 pub fn pretty(expr: &Expr) -> String {
     format_indented(expr, 0)
-}
-
-/// Adapts a formatting closure to [`Display`].
-struct DisplayFn<F: Fn(&mut Formatter<'_>) -> fmt::Result>(F);
-
-impl<F: Fn(&mut Formatter<'_>) -> fmt::Result> Display for DisplayFn<F> {
-    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        (self.0)(f)
-    }
 }
 
 fn format_indented(expr: &Expr, level: usize) -> String {
@@ -41,13 +32,13 @@ fn format_indented(expr: &Expr, level: usize) -> String {
     match &expr.kind {
         ExprKind::Paren(child) => format!("{indent}(\n{}\n{indent})", format_indented(child, inner)),
         ExprKind::Binary(binary) => {
-            let operator = DisplayFn(|f| binary.fmt_operator(f));
+            let operator = fmt::from_fn(|f| binary.fmt_operator(f));
             let lhs = format_operand(&PrintedOperand::for_binary(binary.op, &binary.lhs, true), inner);
             let rhs = format_operand(&PrintedOperand::for_binary(binary.op, &binary.rhs, false), inner);
             format!("{lhs}\n{indent}{operator}\n{rhs}")
         }
         ExprKind::Aggregate(aggregate) => {
-            let operator = DisplayFn(|f| aggregate.fmt_operator(f));
+            let operator = fmt::from_fn(|f| aggregate.fmt_operator(f));
             let args: Vec<_> = aggregate.param.iter().chain([&aggregate.expr]).collect();
             format!("{indent}{operator}(\n{}\n{indent})", format_args_indented(&args, inner))
         }
@@ -56,7 +47,7 @@ fn format_indented(expr: &Expr, level: usize) -> String {
             format!("{indent}{}(\n{}\n{indent})", call.func.as_str(), format_args_indented(&args, inner))
         }
         ExprKind::Subquery(subquery) => {
-            let suffix = DisplayFn(|f| subquery.fmt_suffix(f));
+            let suffix = fmt::from_fn(|f| subquery.fmt_suffix(f));
             format!("{}{suffix}", format_operand(&PrintedOperand::for_subquery(&subquery.expr), level))
         }
         _ => format!("{indent}{line}"),
