@@ -1,14 +1,33 @@
 //! Starts Debian's Prometheus.
 
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
 
 use anyhow::{Context, Result};
-use tricord_testkit::{START_TIMEOUT, TestClient, eventually, free_ports};
+use tricord_testkit::{START_TIMEOUT, TestClient, TestProcess, eventually, free_ports};
 
-/// A running instance of Debian's Prometheus, killed when dropped.
+/// Starts Prometheus without waiting until it is ready. Its data and its log are next to the file `config`.
+pub(crate) fn spawn_prometheus(
+    config: &Path,
+    port: u16,
+    flags: &[&str],
+) -> Result<(TestProcess, TestClient)> {
+    let address = format!("127.0.0.1:{port}");
+    let mut args = vec![
+        format!("--config.file={}", config.display()),
+        format!("--storage.tsdb.path={}", config.with_extension("data").display()),
+        format!("--web.listen-address={address}"),
+    ];
+    args.extend(flags.iter().copied().map(str::to_owned));
+
+    let log = config.with_extension("log");
+    let process = TestProcess::start_with_exact_args("prometheus", Path::new("prometheus"), &args, &log)
+        .context("prometheus is not installed; `make test-all` installs it")?;
+    Ok((process, TestClient::new(&address)))
+}
+
+/// A ready instance of Debian's Prometheus with native histograms, killed when dropped.
 pub(crate) struct PrometheusProcess {
-    child: Child,
+    _process: TestProcess,
     pub(crate) client: TestClient,
 }
 
@@ -17,28 +36,10 @@ impl PrometheusProcess {
         let [port] = free_ports::<1>()?;
         let file = dir.join(format!("{name}.yml"));
         std::fs::write(&file, config)?;
-        let log = std::fs::File::create(dir.join(format!("{name}.log")))?;
-        let child = Command::new("prometheus")
-            .arg(format!("--config.file={}", file.display()))
-            .arg(format!("--storage.tsdb.path={}", dir.join(name).display()))
-            .arg(format!("--web.listen-address=127.0.0.1:{port}"))
-            .arg("--enable-feature=native-histograms")
-            .args(flags)
-            .stdout(Stdio::null())
-            .stderr(log)
-            .spawn()
-            .context("prometheus is not installed; `make test-all` installs it")?;
-        let prometheus = Self { child, client: TestClient::new(&format!("127.0.0.1:{port}")) };
-        let ready = || async { prometheus.client.get("/-/ready", &[]).await?.success() };
-        eventually(START_TIMEOUT, ready).await?;
-        Ok(prometheus)
-    }
-}
 
-impl Drop for PrometheusProcess {
-    fn drop(&mut self) {
-        // The process may already have exited.
-        let _ = self.child.kill();
-        let _ = self.child.wait();
+        let flags = [&["--enable-feature=native-histograms"][..], flags].concat();
+        let (process, client) = spawn_prometheus(&file, port, &flags)?;
+        eventually(START_TIMEOUT, || async { client.get("/-/ready", &[]).await?.success() }).await?;
+        Ok(Self { _process: process, client })
     }
 }

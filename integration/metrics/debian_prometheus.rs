@@ -1,43 +1,24 @@
 //! Compares query results with Debian's Prometheus, which scrapes itself and a node exporter and
 //! remote-writes the samples to Tricord.
 
-use std::path::Path;
-use std::process::{Child, Command, Stdio};
+use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use tempfile::TempDir;
-use tricord_testkit::{SingleProcess, TestClient, eventually, free_ports};
+use tricord_testkit::{SingleProcess, TestClient, TestProcess, eventually, free_ports};
 
 use crate::BINARY;
+use crate::prometheus_process::spawn_prometheus;
 
 const TIMEOUT: Duration = Duration::from_secs(90);
-
-/// Kills a child process when dropped.
-struct ChildGuard(Child);
-
-impl ChildGuard {
-    fn start(program: &str, args: &[String], log: &Path) -> Result<Self> {
-        let log = std::fs::File::create(log)?;
-        let child = Command::new(program).args(args).stdout(Stdio::null()).stderr(log).spawn();
-        Ok(Self(child.with_context(|| format!("{program} is not installed; `make test-all` installs it"))?))
-    }
-}
-
-impl Drop for ChildGuard {
-    fn drop(&mut self) {
-        // The process may already have exited.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
-}
 
 struct ScrapeFixture {
     tricord: SingleProcess,
     prometheus: TestClient,
     prometheus_address: String,
-    _children: Vec<ChildGuard>,
+    _children: Vec<TestProcess>,
     _dir: TempDir,
 }
 
@@ -57,20 +38,13 @@ async fn start_scraping() -> Result<ScrapeFixture> {
     let file = dir.path().join("prometheus.yml");
     std::fs::write(&file, config)?;
     let exporter_args = [format!("--web.listen-address=127.0.0.1:{exporter_port}")];
-    let exporter =
-        ChildGuard::start("prometheus-node-exporter", &exporter_args, &dir.path().join("node.log"))?;
-    let args = [
-        format!("--config.file={}", file.display()),
-        format!("--storage.tsdb.path={}", dir.path().join("data").display()),
-        format!("--web.listen-address=127.0.0.1:{port}"),
-    ];
-    let server = ChildGuard::start("prometheus", &args, &dir.path().join("prometheus.log"))?;
-    let address = format!("127.0.0.1:{port}");
-    let prometheus = TestClient::new(&address);
+    let (program, log) = ("prometheus-node-exporter", dir.path().join("node.log"));
+    let exporter = TestProcess::start_with_exact_args(program, program.as_ref(), &exporter_args, &log)?;
+    let (server, prometheus) = spawn_prometheus(&file, port, &[])?;
     Ok(ScrapeFixture {
         tricord,
         prometheus,
-        prometheus_address: address,
+        prometheus_address: format!("127.0.0.1:{port}"),
         _children: vec![exporter, server],
         _dir: dir,
     })
@@ -227,13 +201,7 @@ async fn rate_limited_tenant_loses_no_samples() -> Result<()> {
     );
     let file = dir.path().join("prometheus.yml");
     std::fs::write(&file, config)?;
-    let args = [
-        format!("--config.file={}", file.display()),
-        format!("--storage.tsdb.path={}", dir.path().join("data").display()),
-        format!("--web.listen-address=127.0.0.1:{port}"),
-    ];
-    let _prometheus = ChildGuard::start("prometheus", &args, &dir.path().join("prometheus.log"))?;
-    let prometheus = TestClient::new(&format!("127.0.0.1:{port}"));
+    let (_prometheus, prometheus) = spawn_prometheus(&file, port, &[])?;
     let count = async |outcome: &str| {
         prometheus.value(&format!("sum(prometheus_remote_storage_samples_{outcome}_total)"), None).await
     };

@@ -1,56 +1,39 @@
 //! Deduplication of HA pairs, with two real Prometheus servers and with synthetic requests.
 
 use std::path::Path;
-use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
 use tricord_model::{Labels, Sample, SeriesPoints};
-use tricord_testkit::{RemoteSeries, SingleProcess, TestClient, eventually, free_ports, remote_write_body};
+use tricord_testkit::{
+    RemoteSeries, SingleProcess, TestClient, TestProcess, eventually, free_ports, remote_write_body,
+};
 
 use crate::BINARY;
 use crate::faults::oracle::now_ms;
+use crate::prometheus_process::spawn_prometheus;
 
 const TIMEOUT: Duration = Duration::from_secs(90);
 const SCRAPE_INTERVAL_MS: i64 = 1000;
 const DISCARDED: &str = "tricord_ingester_ha_discarded_samples_total";
 const FAILOVERS: &str = "tricord_querier_ha_failovers_total";
 
-/// A Prometheus server that scrapes Tricord and writes to it. Dropping it sends `SIGKILL`.
-struct PrometheusReplica(Child);
-
-impl PrometheusReplica {
-    fn start(replica: &str, tricord: &str, dir: &Path) -> Result<Self> {
-        let config = format!(
-            "global:\n  scrape_interval: {SCRAPE_INTERVAL_MS}ms\n  \
-               external_labels: {{cluster: eu, __replica__: {replica}}}\n\
-             scrape_configs:\n\
-             - job_name: pair\n  static_configs: [{{targets: ['{tricord}']}}]\n  \
-               metric_relabel_configs:\n  \
-               - {{source_labels: [__name__], regex: tricord_ingester_samples_total, action: keep}}\n\
-             remote_write:\n\
-             - {{url: 'http://{tricord}/api/v1/write', queue_config: {{batch_send_deadline: 100ms}}}}\n"
-        );
-        let file = dir.join(format!("{replica}.yml"));
-        std::fs::write(&file, config)?;
-        let [port] = free_ports::<1>()?;
-        let child = Command::new("prometheus")
-            .arg(format!("--config.file={}", file.display()))
-            .arg(format!("--storage.tsdb.path={}", dir.join(replica).display()))
-            .arg(format!("--web.listen-address=127.0.0.1:{port}"))
-            .stdout(Stdio::null())
-            .stderr(std::fs::File::create(dir.join(format!("{replica}.log")))?)
-            .spawn();
-        Ok(Self(child.context("prometheus is not installed; `make test-all` installs it")?))
-    }
-}
-
-impl Drop for PrometheusReplica {
-    fn drop(&mut self) {
-        // The process may already have exited.
-        let _ = self.0.kill();
-        let _ = self.0.wait();
-    }
+/// Starts a Prometheus server that scrapes Tricord and writes to it. Dropping it sends `SIGKILL`.
+fn start_replica(replica: &str, tricord: &str, dir: &Path) -> Result<TestProcess> {
+    let config = format!(
+        "global:\n  scrape_interval: {SCRAPE_INTERVAL_MS}ms\n  \
+           external_labels: {{cluster: eu, __replica__: {replica}}}\n\
+         scrape_configs:\n\
+         - job_name: pair\n  static_configs: [{{targets: ['{tricord}']}}]\n  \
+           metric_relabel_configs:\n  \
+           - {{source_labels: [__name__], regex: tricord_ingester_samples_total, action: keep}}\n\
+         remote_write:\n\
+         - {{url: 'http://{tricord}/api/v1/write', queue_config: {{batch_send_deadline: 100ms}}}}\n"
+    );
+    let file = dir.join(format!("{replica}.yml"));
+    std::fs::write(&file, config)?;
+    let [port] = free_ports::<1>()?;
+    Ok(spawn_prometheus(&file, port, &[])?.0)
 }
 
 async fn start_tricord(failover_timeout: &str) -> Result<SingleProcess> {
@@ -86,8 +69,8 @@ async fn killing_the_elected_prometheus_causes_no_gap_and_no_reset() -> Result<(
     const COUNTER: &str = "tricord_ingester_samples_total";
     let tricord = start_tricord("4s").await?;
     let client = tricord.client();
-    let first = PrometheusReplica::start("a", tricord.http(), tricord.dir())?;
-    let second = PrometheusReplica::start("b", tricord.http(), tricord.dir())?;
+    let first = start_replica("a", tricord.http(), tricord.dir())?;
+    let second = start_replica("b", tricord.http(), tricord.dir())?;
     eventually(TIMEOUT, || async {
         ensure!(metric(&client, DISCARDED).await? > 0.0 && stored_times(&client, COUNTER).await?.len() >= 3);
         Ok(())

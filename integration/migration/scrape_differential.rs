@@ -151,7 +151,7 @@ async fn random_jobs_have_the_targets_and_series_of_prometheus() -> Result<()> {
     std::fs::write(&config, random_config(&mut StdRng::seed_from_u64(SEED), &address))?;
     write_targets(dir.path(), &address, &[("1", "a"), ("2", "")])?;
 
-    let (_prometheus, theirs) = start_prometheus(dir.path(), &config)?;
+    let (_prometheus, theirs) = start_prometheus(&config)?;
     let flag = format!("--scrape-config={}", config.display());
     let tricord = SingleProcess::builder(BINARY).flags([flag]).start().await?;
     let ours = tricord.client();

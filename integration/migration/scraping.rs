@@ -16,6 +16,7 @@ use tricord_testkit::{
 };
 
 use crate::BINARY;
+use crate::prometheus_process::spawn_prometheus;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const OPENMETRICS: &str = "application/openmetrics-text; version=1.0.0";
@@ -96,20 +97,10 @@ fn write_config(path: &Path, jobs: &[Value]) -> Result<()> {
     Ok(std::fs::write(path, json!({"global": global, "scrape_configs": jobs}).to_string())?)
 }
 
-/// Starts Prometheus with its data and its log in `dir`.
-pub(super) fn start_prometheus(dir: &Path, config: &Path) -> Result<(TestProcess, TestClient)> {
-    let [address] = free_ports::<1>()?.map(|port| format!("127.0.0.1:{port}"));
-    let args = [
-        format!("--config.file={}", config.display()),
-        format!("--storage.tsdb.path={}", dir.join("data").display()),
-        format!("--web.listen-address={address}"),
-        "--web.enable-lifecycle".to_owned(),
-        "--scrape.discovery-reload-interval=100ms".to_owned(),
-    ];
-
-    let log = dir.join("prometheus.log");
-    let process = TestProcess::start_with_exact_args("prometheus", Path::new("prometheus"), &args, &log)?;
-    Ok((process, TestClient::new(&address)))
+/// Starts a Prometheus that accepts reload requests and notices new targets quickly.
+pub(super) fn start_prometheus(config: &Path) -> Result<(TestProcess, TestClient)> {
+    let [port] = free_ports::<1>()?;
+    spawn_prometheus(config, port, &["--web.enable-lifecycle", "--scrape.discovery-reload-interval=100ms"])
 }
 
 /// Returns the `fields` of the targets and the current series, without the values that differ between two
@@ -174,7 +165,7 @@ async fn targets_and_series_equal_those_of_prometheus() -> Result<()> {
     let (program, args) = ("prometheus-node-exporter", [format!("--web.listen-address={node}")]);
     let _node =
         TestProcess::start_with_exact_args(program, Path::new(program), &args, &dir.path().join("log"))?;
-    let (_prometheus, theirs) = start_prometheus(dir.path(), &config)?;
+    let (_prometheus, theirs) = start_prometheus(&config)?;
     let flag = format!("--scrape-config={}", config.display());
     let tricord = SingleProcess::builder(BINARY).flags([flag]).start().await?;
     let ours = tricord.client();

@@ -4,9 +4,10 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use serde_json::Value;
-use tricord_testkit::{SingleProcess, TestClient, TestProcess, eventually, free_ports};
+use tricord_testkit::{SingleProcess, TestClient, eventually, free_ports};
 
 use super::{BINARY, write_file};
+use crate::prometheus_process::spawn_prometheus;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -60,16 +61,10 @@ async fn rules_api_matches_prometheus() -> Result<()> {
     let file = write_file(dir.path(), "rules.yaml", RULES)?;
     let config = write_file(dir.path(), "prometheus.yml", &format!("rule_files: ['{}']\n", file.display()))?;
     let [port] = free_ports::<1>()?;
-    let args = [
-        format!("--config.file={}", config.display()),
-        format!("--storage.tsdb.path={}", dir.path().join("data").display()),
-        format!("--web.listen-address=127.0.0.1:{port}"),
-    ];
-    let log = dir.path().join("prometheus.log");
-    let _prometheus = TestProcess::start_with_exact_args("prometheus", "prometheus".as_ref(), &args, &log)?;
+    let (_prometheus, theirs) = spawn_prometheus(&config, port, &[])?;
     let tricord =
         SingleProcess::builder(BINARY).flags([format!("--rule-files={}", file.display())]).start().await?;
-    let (ours, theirs) = (tricord.client(), TestClient::new(&format!("127.0.0.1:{port}")));
+    let ours = tricord.client();
     eventually(TIMEOUT, || async {
         let (ours, theirs) = (fetch_rules(&ours).await?, fetch_rules(&theirs).await?);
         ensure!(ours == theirs, "Tricord:\n{ours:#}\nPrometheus:\n{theirs:#}");

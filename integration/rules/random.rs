@@ -17,6 +17,7 @@ use tricord_testkit::{RemoteSeries, SingleProcess, TestClient, TestProcess, even
 
 use super::real_alertmanager::RealAlertmanager;
 use super::{BINARY, TIMEOUT, write_file};
+use crate::prometheus_process::spawn_prometheus;
 use crate::webhook_receiver::WebhookReceiver;
 
 const GROUP_COUNT: usize = 6;
@@ -137,20 +138,7 @@ fn start_prometheus(dir: &Path, rules: &Path, alertmanager: &str) -> Result<(Tes
     );
     let config = write_file(dir, "prometheus.yml", &config)?;
     let [port] = free_ports::<1>()?;
-    let args = [
-        format!("--config.file={}", config.display()),
-        format!("--storage.tsdb.path={}", dir.join("data").display()),
-        format!("--web.listen-address=127.0.0.1:{port}"),
-        "--rules.alert.resend-delay=4s".to_owned(),
-        "--web.enable-remote-write-receiver".to_owned(),
-    ];
-    let process = TestProcess::start_with_exact_args(
-        "prometheus",
-        "prometheus".as_ref(),
-        &args,
-        &dir.join("prometheus.log"),
-    )?;
-    Ok((process, TestClient::new(&format!("127.0.0.1:{port}"))))
+    spawn_prometheus(&config, port, &["--rules.alert.resend-delay=4s", "--web.enable-remote-write-receiver"])
 }
 
 /// Returns the status (firing or resolved) and labels of each alert received so far.

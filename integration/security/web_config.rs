@@ -12,6 +12,7 @@ use tricord_testkit::{SingleProcess, TestProcess, eventually, free_ports};
 
 use crate::BINARY;
 use crate::api::otel_sdk::run_script;
+use crate::prometheus_process::spawn_prometheus;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 /// The bcrypt hash of the password `secret`.
@@ -138,18 +139,9 @@ fn start_remote_writing_prometheus(dir: &Path, address: &str) -> Result<TestProc
          remote_write: [{{url: '{address}/api/v1/write', tls_config: {{ca_file: ca.pem}}, \
          basic_auth: {{username: ann, password: secret}}}}]\n"
     );
-    fs::write(dir.join("prometheus.yml"), config)?;
-    let arguments = [
-        format!("--config.file={}", dir.join("prometheus.yml").display()),
-        format!("--web.listen-address={listen_address}"),
-        format!("--storage.tsdb.path={}", dir.join("tsdb").display()),
-    ];
-    TestProcess::start_with_exact_args(
-        "prometheus",
-        Path::new("prometheus"),
-        &arguments,
-        &dir.join("prometheus.log"),
-    )
+    let file = dir.join("prometheus.yml");
+    fs::write(&file, config)?;
+    Ok(spawn_prometheus(&file, port, &[])?.0)
 }
 
 #[test]

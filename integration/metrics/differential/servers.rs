@@ -1,7 +1,6 @@
 //! The two servers under comparison. Each data set gets its own Tricord tenant and its own Prometheus
 //! process.
 
-use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result};
@@ -12,6 +11,7 @@ use tricord_testkit::{TestClient, TestProcess, free_ports};
 use super::compare::QueryOutcome;
 use super::data::DataSet;
 use super::remote_write::encode_write_request;
+use crate::prometheus_process::spawn_prometheus;
 
 /// Evaluation time of a query, in Unix seconds.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -35,19 +35,13 @@ impl ServerPair {
         let [port] = free_ports::<1>()?;
         let file = dir.path().join("prometheus.yml");
         std::fs::write(&file, "global: {}\n")?;
-        let args = [
-            format!("--config.file={}", file.display()),
-            format!("--storage.tsdb.path={}", dir.path().join("data").display()),
-            format!("--web.listen-address=127.0.0.1:{port}"),
-            "--web.enable-remote-write-receiver".to_owned(),
-            "--enable-feature=native-histograms".to_owned(),
-            "--storage.tsdb.retention.time=100y".to_owned(),
-            "--log.level=warn".to_owned(),
+        let flags = [
+            "--web.enable-remote-write-receiver",
+            "--enable-feature=native-histograms",
+            "--storage.tsdb.retention.time=100y",
+            "--log.level=warn",
         ];
-        let log = dir.path().join("prometheus.log");
-        let process = TestProcess::start_with_exact_args("prometheus", Path::new("prometheus"), &args, &log)
-            .context("prometheus is not installed; `make test-all` installs it")?;
-        let prometheus = TestClient::new(&format!("127.0.0.1:{port}"));
+        let (process, prometheus) = spawn_prometheus(&file, port, &flags)?;
         let ready = || async { prometheus.get("/-/ready", &[]).await?.success().map(|_| ()) };
         tricord_testkit::eventually(Duration::from_secs(60), ready).await.context("prometheus")?;
         let tricord = tricord.clone().with_tenant(tenant);
