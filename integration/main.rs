@@ -21,6 +21,7 @@ mod mcp;
 mod metrics;
 mod migration;
 mod minio_server;
+mod mock_server;
 mod notifications;
 mod pipelines;
 mod profiles;

@@ -15,6 +15,8 @@ use serde_json::{Value, json};
 use tokio::sync::oneshot;
 use tricord_testkit::eventually;
 
+use crate::mock_server::serve;
+
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A request with a JSON body.
@@ -64,11 +66,9 @@ pub(crate) struct WebhookReceiver {
 impl WebhookReceiver {
     pub(crate) async fn start() -> Result<Self> {
         let state = Arc::new(Mutex::new(ReceiverState::default()));
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
-        let url = format!("http://{}", listener.local_addr()?);
         let router: Router =
             Router::new().fallback(record).layer(DefaultBodyLimit::disable()).with_state(Arc::clone(&state));
-        tokio::spawn(async move { axum::serve(listener, router).await });
+        let url = format!("http://{}", serve(router).await?);
         Ok(Self { url, state })
     }
 

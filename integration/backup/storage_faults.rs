@@ -16,6 +16,7 @@ use tricord_testkit::{RemoteSeries, SingleProcess, output_text};
 
 use super::{BINARY, cluster_command, run};
 use crate::faults::oracle::now_ms;
+use crate::mock_server::serve;
 
 /// Consecutive errors that exhaust the storage client's own retries.
 const OUTAGE_REQUESTS: usize = 11;
@@ -150,10 +151,8 @@ async fn backup_and_restore_survive_errors_stalls_and_a_directory_marker() -> Re
         ]),
         ..MockBucket::default()
     }));
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
-    let endpoint = format!("http://{}", listener.local_addr()?);
     let router = Router::new().fallback(handle).with_state(bucket.clone());
-    tokio::spawn(async move { axum::serve(listener, router).await });
+    let endpoint = format!("http://{}", serve(router).await?);
 
     let location = Path::new("s3://bucket/prefix");
     let source = SingleProcess::builder(BINARY).flags(["--shards=1"]).start().await?;

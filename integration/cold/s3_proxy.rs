@@ -15,6 +15,8 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tricord_testkit::http_client_builder;
 
+use crate::mock_server::serve;
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum S3Operation {
     Get,
@@ -99,11 +101,9 @@ impl S3Proxy {
             fault: watch::Sender::new(None),
             has_held: AtomicBool::new(false),
         });
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
-        let address = listener.local_addr()?.to_string();
         let router =
             Router::new().fallback(handle).layer(DefaultBodyLimit::disable()).with_state(Arc::clone(&state));
-        tokio::spawn(async move { axum::serve(listener, router).await });
+        let address = serve(router).await?.to_string();
         Ok(Self { address, state })
     }
 

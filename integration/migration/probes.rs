@@ -17,6 +17,7 @@ use tokio_rustls::rustls::pki_types::PrivateKeyDer;
 use tricord_testkit::{SingleProcess, eventually, free_ports};
 
 use crate::BINARY;
+use crate::mock_server::serve;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const JOBS: &str = "/api/v1/admin/scrape-jobs";
@@ -29,10 +30,7 @@ async fn start_http_server() -> Result<u16> {
         .route("/moved", get(|| async { Redirect::temporary("/ok") }))
         .route("/broken", get(|| async { (StatusCode::SERVICE_UNAVAILABLE, BODY) }));
 
-    let listener = TcpListener::bind("127.0.0.1:0").await?;
-    let port = listener.local_addr()?.port();
-    tokio::spawn(async move { axum::serve(listener, routes).await });
-    Ok(port)
+    Ok(serve(routes).await?.port())
 }
 
 /// Starts a server whose certificate expires at the start of `year`, and returns the settings of its probe.

@@ -10,6 +10,7 @@ use axum::routing::get;
 use tricord_testkit::{SingleProcess, TestClient, eventually};
 
 use crate::BINARY;
+use crate::mock_server::serve;
 use crate::rules::mock_alertmanager::MockAlertmanager;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
@@ -17,11 +18,8 @@ const ALERT_RULES: &str = "groups: [{name: alerts, rules: [{alert: Hot, expr: 't
 
 /// Serves one gauge at `/metrics`, and returns the `host:port`.
 async fn start_exporter() -> Result<String> {
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
-    let address = listener.local_addr()?.to_string();
     let router = Router::new().route("/metrics", get(|| async { "temperature 21\n" }));
-    tokio::spawn(async move { axum::serve(listener, router).await });
-    Ok(address)
+    Ok(serve(router).await?.to_string())
 }
 
 fn alerting_section(alertmanager: &MockAlertmanager) -> String {

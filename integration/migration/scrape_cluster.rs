@@ -8,12 +8,12 @@ use axum::Router;
 use axum::routing::get;
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use tokio::net::TcpListener;
 use tricord_runtime::now_ms;
 use tricord_testkit::remote_read::{ReadQuery, SAMPLES, decode_samples, remote_read_body};
 use tricord_testkit::{ClusterTopology, LocalCluster, TestClient, eventually};
 
 use crate::BINARY;
+use crate::mock_server::serve;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const TENANT: &str = "shop";
@@ -22,12 +22,9 @@ const INTERVAL_MS: i64 = 5_000;
 
 /// Starts an exporter and returns its address.
 async fn start_exporter() -> Result<String> {
-    let listener = TcpListener::bind("127.0.0.1:0").await?;
-    let address = listener.local_addr()?.to_string();
     let metrics = get(|| async { ([("content-type", "text/plain; version=0.0.4")], "queue_length 7\n") });
     let routes: Router = Router::new().route("/metrics", metrics);
-    tokio::spawn(async move { axum::serve(listener, routes).await });
-    Ok(address)
+    Ok(serve(routes).await?.to_string())
 }
 
 /// Returns a configuration with `TARGETS` active targets and one dropped target.

@@ -15,6 +15,7 @@ use tricord_testkit::SingleProcess;
 
 use super::scraping::{start_prometheus, wait_until_equal};
 use crate::BINARY;
+use crate::mock_server::serve;
 
 const SEED: u64 = 1;
 const JOB_COUNT: usize = 40;
@@ -125,11 +126,8 @@ async fn start_exporter() -> Result<String> {
              lamps{{hall=\"Ünï-7\" team=\"\"}} 2\nnote{{text=\"a\nb\"}} 3\nrequest{{uri=\"{uri}\"}} 4\n"
         )
     };
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
-    let address = listener.local_addr()?.to_string();
     let router = axum::Router::new().fallback(respond);
-    tokio::spawn(async move { axum::serve(listener, router).await });
-    Ok(address)
+    Ok(serve(router).await?.to_string())
 }
 
 /// Replaces the discovered targets with one for each pair of `replica` and `zone` values.

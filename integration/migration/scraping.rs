@@ -16,6 +16,7 @@ use tricord_testkit::{
 };
 
 use crate::BINARY;
+use crate::mock_server::serve;
 use crate::prometheus_process::spawn_prometheus;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
@@ -29,11 +30,9 @@ pub(super) struct MockExporter(Arc<Mutex<BTreeMap<String, String>>>);
 
 impl MockExporter {
     pub(super) async fn start() -> Result<(Self, String)> {
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
-        let (exporter, address) = (Self::default(), listener.local_addr()?.to_string());
+        let exporter = Self::default();
         let router = axum::Router::new().fallback(Self::respond).with_state(exporter.clone());
-        tokio::spawn(async { axum::serve(listener, router).await });
-        Ok((exporter, address))
+        Ok((exporter, serve(router).await?.to_string()))
     }
 
     pub(super) fn set(&self, path: &str, body: &str) {

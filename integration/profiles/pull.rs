@@ -19,6 +19,7 @@ use tricord_testkit::{
 
 use crate::BINARY;
 use crate::client_scripts::{client_file, run};
+use crate::mock_server::serve;
 
 const ALLOCATED: &str = "memory:alloc_space:bytes:space:bytes";
 const GOROUTINES: &str = "goroutines:goroutine:count:goroutine:count";
@@ -57,11 +58,9 @@ struct MockPprofServer {
 
 impl MockPprofServer {
     async fn start() -> Result<(Arc<Self>, String)> {
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
-        let address = listener.local_addr()?.to_string();
         let server = Arc::new(Self::default());
         let router = axum::Router::new().fallback(Self::respond).with_state(server.clone());
-        tokio::spawn(async { axum::serve(listener, router).await });
+        let address = serve(router).await?.to_string();
         Ok((server, address))
     }
 

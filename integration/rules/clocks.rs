@@ -11,6 +11,7 @@ use tricord_runtime::now_ms;
 use tricord_testkit::{FakeClock, SingleProcess, TestClient, eventually};
 
 use super::{BINARY, TIMEOUT, fetch_rule, recent_samples, write_file};
+use crate::mock_server::serve;
 use crate::webhook_receiver::WebhookReceiver;
 
 const HOUR_S: i64 = 3600;
@@ -54,9 +55,7 @@ async fn scrapes_and_alerts_continue_after_clock_jumps() -> Result<()> {
             std::future::ready(([("content-type", "text/plain; version=0.0.4")], "doors_open 1\n"))
         }
     });
-    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
-    let address = listener.local_addr()?.to_string();
-    tokio::spawn(async move { axum::serve(listener, target).await });
+    let address = serve(target).await?.to_string();
 
     let dir = tempfile::tempdir()?;
     let rules =

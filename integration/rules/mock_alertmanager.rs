@@ -11,6 +11,8 @@ use serde_json::Value;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::time::timeout;
 
+use crate::mock_server::serve;
+
 pub(crate) struct MockAlertmanager {
     /// `host:port`
     pub(crate) address: String,
@@ -26,10 +28,8 @@ impl MockAlertmanager {
             alerts.into_iter().for_each(|alert| drop(sender.send((alert, Timestamp::now()))));
             StatusCode::OK
         };
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await?;
-        let address = listener.local_addr()?.to_string();
         let router = Router::new().route("/api/v2/alerts", post(handler));
-        tokio::spawn(async move { axum::serve(listener, router).await });
+        let address = serve(router).await?.to_string();
         Ok(Self { address, received })
     }
 

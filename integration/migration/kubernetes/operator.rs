@@ -6,12 +6,12 @@ use axum::http::HeaderMap;
 use axum::routing::get;
 use serde_json::{Value, json};
 use tempfile::TempDir;
-use tokio::net::TcpListener;
 use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess, TestClient, eventually};
 
 use super::{ControlPlane, TIMEOUT, active_targets, write_kubeconfig};
 use crate::BINARY;
 use crate::migration::scrape_staleness::wait_for_count;
+use crate::mock_server::serve;
 
 const TENANT: &str = "team";
 const KINDS: [&str; 3] = ["ServiceMonitor", "PodMonitor", "PrometheusRule"];
@@ -32,13 +32,11 @@ impl Fixture {
         eventually(TIMEOUT, || kubernetes.get("/api/v1/pods", &token)).await?;
         write_kubeconfig(&kubernetes, dir.path(), &token)?;
 
-        let listener = TcpListener::bind("127.0.0.1:0").await?;
-        let exporter = listener.local_addr()?.to_string();
         let metrics = get(|headers: HeaderMap| async move {
             let header = headers.get("authorization").and_then(|value| value.to_str().ok());
             format!("seen{{authorization=\"{}\"}} 1\nnoise 1\n", header.unwrap_or_default())
         });
-        tokio::spawn(async move { axum::serve(listener, Router::new().fallback(metrics)).await });
+        let exporter = serve(Router::new().fallback(metrics)).await?.to_string();
         Ok(Self { dir, kubernetes, exporter })
     }
 
