@@ -121,11 +121,7 @@ async fn records_series_and_reloads_rule_files() -> Result<()> {
     ensure!(fetch_rule(&client, "now:twice").await?["health"] == "ok", "the previous rules were unloaded");
     std::fs::write(&file, format!("{CHAINED_RULES}  - record: new\n    expr: vector(7)\n"))?;
     eventually(TIMEOUT, || ensure_metric_value(&client, reload, "1")).await?;
-    eventually(TIMEOUT, || async {
-        ensure!(client.value("new", None).await? == 7.0, "unexpected value");
-        Ok(())
-    })
-    .await?;
+    client.wait_for_value(TIMEOUT, "new", 7.0).await?;
     Ok(())
 }
 
@@ -262,11 +258,7 @@ async fn api_modifies_rule_groups_but_not_rule_files() -> Result<()> {
         );
         let stored = client.get(&format!("{base}/by%2Fhand/{name}"), &[]).await?.success()?.text();
         ensure!(stored.contains("vector(5)"), "{stored}");
-        eventually(TIMEOUT, || async {
-            ensure!(client.value(name, None).await? == 5.0, "unexpected value");
-            Ok(())
-        })
-        .await?;
+        client.wait_for_value(TIMEOUT, name, 5.0).await?;
         let listing = client.get(base, &[]).await?.success()?.text();
         ensure!(listing.contains("by/hand:") && listing.contains("rules.yaml:"), "{listing}");
         // Grafana rejects a listing with unknown fields.

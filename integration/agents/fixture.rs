@@ -161,12 +161,7 @@ pub(super) fn tree_lines(spans: &[TraceSpan]) -> Vec<String> {
 
 /// Waits until a PromQL query returns one sample with the expected value.
 pub(super) async fn wait_for_value(client: &TestClient, query: &str, expected: f64) -> Result<()> {
-    eventually(TIMEOUT, || async {
-        let value = client.value(query, None).await?;
-        ensure!(value == expected, "{query} is {value}, expected {expected}");
-        Ok(())
-    })
-    .await
+    client.wait_for_value(TIMEOUT, query, expected).await
 }
 
 /// Waits until both services have span metrics, and the service graph has an edge between them. The two sides

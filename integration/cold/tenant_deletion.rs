@@ -154,10 +154,7 @@ async fn deletion_removes_all_bytes_of_one_tenant_and_frees_its_name() -> Result
     check_rejected(metadata, &["delete", DELETED, "--release"], "not completely deleted").await?;
     tenant_command(metadata, &["delete", DELETED, "--cancel"]).await?;
     ensure!(tenants.read_all(DELETED).await? == results);
-    eventually(TIMEOUT, || async {
-        server.log().contains("action: Cancel").then_some(()).context("no audit")
-    })
-    .await?;
+    server.wait_for_log(TIMEOUT, "action: Cancel").await?;
 
     tenant_command(metadata, &["delete", DELETED, "--yes", "--grace=1s"]).await?;
     wait_for_deletion(metadata, |deletion| deletion["state"] != "scheduled").await?;

@@ -123,11 +123,7 @@ async fn rules_keep_the_cluster_label_and_never_use_partial_data() -> Result<()>
     let active_at = wait_for_alert(&client).await?;
     // Wait for a later evaluation, so that a lost state would show as a later activation time.
     let evaluations = r#"count_over_time(ALERTS{__cluster__="eu"}[1m]) > bool 1"#;
-    eventually(TIMEOUT, || async {
-        ensure!(client.value(evaluations, None).await? == 1.0);
-        Ok(())
-    })
-    .await?;
+    client.wait_for_value(TIMEOUT, evaluations, 1.0).await?;
     entry.server.kill().await?;
     entry.server.restart().await?;
     ensure!(wait_for_alert(&client).await? == active_at);

@@ -103,12 +103,7 @@ async fn stored_probes_write_the_metrics_of_the_blackbox_exporter() -> Result<()
         (r#"year(probe_ssl_earliest_cert_expiry{job="expired"})"#, 2001.0),
         ("absent(hidden_metric)", 1.0),
     ] {
-        eventually(TIMEOUT, || async {
-            let value = client.value(query, None).await?;
-            ensure!(value == expected, "{query} is {value}");
-            Ok(())
-        })
-        .await?;
+        client.wait_for_value(TIMEOUT, query, expected).await?;
     }
 
     eventually(TIMEOUT, || async {

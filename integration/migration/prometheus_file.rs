@@ -7,13 +7,14 @@ use std::time::Duration;
 use anyhow::{Result, ensure};
 use axum::Router;
 use axum::routing::get;
-use tricord_testkit::{SingleProcess, TestClient, eventually};
+use tricord_testkit::SingleProcess;
 
 use crate::BINARY;
 use crate::mock_server::serve;
 use crate::rules::mock_alertmanager::MockAlertmanager;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
+const RELOAD_METRIC: &str = "tricord_scrape_config_last_reload_successful";
 const ALERT_RULES: &str = "groups: [{name: alerts, rules: [{alert: Hot, expr: 'temperature > 20'}]}]";
 
 /// Serves one gauge at `/metrics`, and returns the `host:port`.
@@ -31,25 +32,6 @@ fn alerting_section(alertmanager: &MockAlertmanager) -> String {
 
 fn jobs_section(name: &str, exporter: &str) -> String {
     format!("scrape_configs: [{{job_name: {name}, static_configs: [{{targets: ['{exporter}']}}]}}]\n")
-}
-
-async fn wait_for_value(client: &TestClient, query: &str, expected: f64) -> Result<()> {
-    eventually(TIMEOUT, || async {
-        let value = client.value(query, None).await?;
-        ensure!(value == expected, "{query} is {value}");
-        Ok(())
-    })
-    .await
-}
-
-async fn wait_for_reload_status(client: &TestClient, status: u8) -> Result<()> {
-    let expected = format!("tricord_scrape_config_last_reload_successful {status}");
-    eventually(TIMEOUT, || async {
-        let metrics = client.metrics_text().await?;
-        ensure!(metrics.lines().any(|line| line == expected), "no {expected}");
-        Ok(())
-    })
-    .await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -81,12 +63,12 @@ async fn applies_and_reloads_jobs_rules_and_alerting() -> Result<()> {
     let (default, shop) = (tricord.client(), tricord.client().with_tenant("shop"));
 
     // External labels are added to alerts, but not to stored series.
-    wait_for_value(&shop, "temperature{job='main', site=''}", 21.0).await?;
+    shop.wait_for_value(TIMEOUT, "temperature{job='main', site=''}", 21.0).await?;
     for alertmanager in [&mut first, &mut from_flag] {
         let alert = alertmanager.next_alert(TIMEOUT).await?;
         ensure!(alert["labels"]["alertname"] == "Hot" && alert["labels"]["site"] == "east", "{alert}");
     }
-    wait_for_value(&default, "from_flag", 3.0).await?;
+    default.wait_for_value(TIMEOUT, "from_flag", 3.0).await?;
     ensure!(default.query("temperature", None).await?.is_empty(), "scraped into the wrong tenant");
     let rules = shop.get("/api/v1/rules", &[]).await?.json()?["data"].take();
     ensure!(rules["groups"][0]["interval"].as_f64() == Some(1.0), "{rules}");
@@ -98,16 +80,16 @@ async fn applies_and_reloads_jobs_rules_and_alerting() -> Result<()> {
 
     // An invalid included file keeps the previous jobs.
     write("jobs-1.yml", "scrape_configs: [{job_name: extra, azure_sd_configs: []}]")?;
-    wait_for_reload_status(&default, 0).await?;
+    default.wait_for_metric(TIMEOUT, RELOAD_METRIC, 0.0).await?;
     ensure!(tricord.log().contains("azure_sd_configs"), "{}", tricord.log());
-    wait_for_value(&shop, "up{job='main'}", 1.0).await?;
+    shop.wait_for_value(TIMEOUT, "up{job='main'}", 1.0).await?;
 
     write("jobs-1.yml", &jobs_section("extra", &exporter))?;
     write("added.yml", "groups: [{name: added, rules: [{record: added, expr: vector(7)}]}]")?;
     write("prometheus.yml", &main_file("west", "alerts.yml, added.yml", &second))?;
-    wait_for_reload_status(&default, 1).await?;
-    wait_for_value(&shop, "temperature{job='extra'}", 21.0).await?;
-    wait_for_value(&shop, "added", 7.0).await?;
+    default.wait_for_metric(TIMEOUT, RELOAD_METRIC, 1.0).await?;
+    shop.wait_for_value(TIMEOUT, "temperature{job='extra'}", 21.0).await?;
+    shop.wait_for_value(TIMEOUT, "added", 7.0).await?;
     let rules = default.get("/api/v1/rules", &[]).await?.json()?["data"].take();
     ensure!(rules["groups"][0]["name"] == "flag", "the reload removed the groups of --rule-files: {rules}");
 

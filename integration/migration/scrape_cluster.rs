@@ -195,11 +195,7 @@ async fn ingesters_share_targets_and_take_over_without_stale_markers() -> Result
         let empty = json!({"activeTargets": [], "droppedTargets": [], "droppedTargetCounts": {}});
         ensure!(response["data"] == empty, "{response}");
     }
-    eventually(TIMEOUT, || async {
-        ensure!(proxy.value("count(queue_length)", None).await? == TARGETS as f64, "samples are missing");
-        Ok(())
-    })
-    .await?;
+    proxy.wait_for_value(TIMEOUT, "count(queue_length)", TARGETS as f64).await?;
 
     let killed_ms = now_ms();
     cluster.kill("ingester-1").await?;

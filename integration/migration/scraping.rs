@@ -303,9 +303,5 @@ async fn scrape_over_the_memory_limit_fails_and_rejected_series_are_logged() -> 
     .await?;
 
     exporter.set("/metrics", "requests_total 2\n");
-    eventually(TIMEOUT, || async {
-        ensure!(client.value("requests_total * up", None).await? == 2.0);
-        Ok(())
-    })
-    .await
+    client.wait_for_value(TIMEOUT, "requests_total * up", 2.0).await
 }

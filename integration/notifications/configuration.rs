@@ -5,7 +5,7 @@ use std::path::Path;
 use anyhow::{Context, Result, ensure};
 use axum::http::StatusCode;
 use serde_json::json;
-use tricord_testkit::{TestClient, eventually, free_ports};
+use tricord_testkit::free_ports;
 
 use super::TIMEOUT;
 use super::amtool::amtool;
@@ -28,14 +28,6 @@ async fn unsupported_receiver_is_rejected_by_name_at_startup() -> Result<()> {
     Ok(())
 }
 
-async fn wait_for_reload(client: &TestClient, expected: f64) -> Result<()> {
-    eventually(TIMEOUT, || async {
-        ensure!(client.metric_value(RELOAD_METRIC).await? == expected, "{RELOAD_METRIC} is not {expected}");
-        Ok(())
-    })
-    .await
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_reload_keeps_the_previous_configuration() -> Result<()> {
     let fixture = NotificationFixture::with_routing(PAGING_CONFIG).await?;
@@ -45,13 +37,13 @@ async fn invalid_reload_keeps_the_previous_configuration() -> Result<()> {
     let moved = PAGING_CONFIG.replace("$RECEIVER/team", "$RECEIVER/moved");
 
     fixture.write("alertmanager.yaml", &format!("{moved}{UNSUPPORTED_RECEIVER}"))?;
-    wait_for_reload(&client, 0.0).await?;
+    client.wait_for_metric(TIMEOUT, RELOAD_METRIC, 0.0).await?;
     alerts.fire(&json!({"alertname": "Down", "instance": "a"})).await?;
     receiver.wait_for(sent_to("team", "Down")).await?;
 
     // A valid file takes effect, and does not cause notifications by itself.
     fixture.write("alertmanager.yaml", &moved)?;
-    wait_for_reload(&client, 1.0).await?;
+    client.wait_for_metric(TIMEOUT, RELOAD_METRIC, 1.0).await?;
     alerts.fire(&json!({"alertname": "Down", "instance": "b"})).await?;
     let next = receiver.wait_for(sent_to("moved", "Down")).await?;
     ensure!(next.alerts().len() == 2 && receiver.requests().len() == 2, "{:?}", receiver.requests());
@@ -76,7 +68,7 @@ async fn invalid_file_of_another_tenant_does_not_block_a_reload() -> Result<()> 
 
     api_clients(&client).0.fire(&json!({"alertname": "Down"})).await?;
     fixture.receiver.wait_for(sent_to("moved", "Down")).await?;
-    wait_for_reload(&client, 0.0).await
+    client.wait_for_metric(TIMEOUT, RELOAD_METRIC, 0.0).await
 }
 
 /// Every secret in this module starts with this text.

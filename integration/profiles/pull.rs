@@ -237,11 +237,7 @@ async fn an_incident_gets_the_profiles_of_its_instance_and_keeps_them_in_its_sna
     write_exhaustion(&cluster.ingester()?, &["b", "a"]).await?;
     write_exhaustion(&cluster.ingester()?.with_tenant("shop"), &["a", "b"]).await?;
     let proxy = cluster.proxy()?.with_tenant("shop");
-    eventually(START_TIMEOUT, || async {
-        ensure!(proxy.value("sum(up)", None).await? == 2.0, "a target is down");
-        Ok(())
-    })
-    .await?;
+    proxy.wait_for_value(START_TIMEOUT, "sum(up)", 2.0).await?;
     assert_eq!(inspect(&cluster.proxy()?, time_s).await?["cause"]["instance"], "b");
 
     let incident = eventually(START_TIMEOUT, || async {

@@ -172,9 +172,5 @@ async fn reads_and_ingestion_work_from_listed_origins() -> Result<()> {
 async fn banner_names_the_ui() -> Result<()> {
     let tricord = SingleProcess::start(BINARY).await?;
     let expected = format!("Web UI http://{}/ui/\n", tricord.http());
-    tricord_testkit::eventually(tricord_testkit::START_TIMEOUT, || async {
-        ensure!(tricord.log().contains(&expected), "{}", tricord.log());
-        Ok(())
-    })
-    .await
+    tricord.wait_for_log(tricord_testkit::START_TIMEOUT, &expected).await
 }

@@ -6,7 +6,7 @@ use std::net::TcpStream;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use tricord_testkit::{SingleProcess, TestStream, eventually, now_ns};
+use tricord_testkit::{SingleProcess, TestStream, now_ns};
 
 use crate::BINARY;
 
@@ -60,12 +60,7 @@ async fn stalled_clients_use_bounded_memory() -> Result<()> {
     ensure!(peak < 700, "{peak} MiB were resident");
     ensure!(client.value("count(many)", None).await? == 1_000.0, "other queries must keep working");
     drop(stalled);
-    eventually(TIMEOUT, async || {
-        let reserved = client.metric_value("tricord_proxy_memory_bytes").await?;
-        ensure!(reserved == 0.0, "{reserved} bytes are still held");
-        Ok(())
-    })
-    .await
+    client.wait_for_metric(TIMEOUT, "tricord_proxy_memory_bytes", 0.0).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -126,10 +121,5 @@ async fn stalled_tail_keeps_its_lines_reserved() -> Result<()> {
     ensure!(reserved >= 20e6, "the tail holds {reserved} bytes");
 
     drop(stream);
-    eventually(TIMEOUT, async || {
-        let reserved = client.metric_value("tricord_proxy_memory_bytes").await?;
-        ensure!(reserved == 0.0, "{reserved} bytes are still held");
-        Ok(())
-    })
-    .await
+    client.wait_for_metric(TIMEOUT, "tricord_proxy_memory_bytes", 0.0).await
 }

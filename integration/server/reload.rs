@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use rustix::process::Signal;
-use tricord_testkit::{SingleProcess, eventually};
+use tricord_testkit::SingleProcess;
 
 use crate::BINARY;
 
@@ -37,10 +37,6 @@ async fn reload_reports_an_invalid_file_and_sighup_does_not_stop_the_server() ->
     ensure!(client.sum_metric(RELOAD_SUCCESSFUL).await? == 1.0);
 
     server.process().signal(Signal::HUP)?;
-    eventually(TIMEOUT, || async {
-        ensure!(server.log().contains("received SIGHUP"), "{}", server.log());
-        Ok(())
-    })
-    .await?;
+    server.wait_for_log(TIMEOUT, "received SIGHUP").await?;
     client.ready().await
 }

@@ -273,11 +273,7 @@ async fn version_flag_banner_and_build_metric_report_the_commit() -> Result<()> 
     assert!(metrics.contains(&build_info), "{metrics}");
 
     let banner = format!("tricord {version} ({commit}) is ready");
-    eventually(TIMEOUT, || async {
-        ensure!(tricord.log().contains(&banner), "no banner in {}", tricord.log());
-        Ok(())
-    })
-    .await
+    tricord.wait_for_log(TIMEOUT, &banner).await
 }
 
 #[tokio::test]

@@ -254,11 +254,7 @@ async fn shorter_retention_can_be_undone_and_tables_without_rules_expire() -> Re
     set_retention("1h")?;
     tricord.restart().await?;
     client.post("/api/v1/admin/confirm_expiry", &[], "").await?.success()?;
-    eventually(TIMEOUT * 2, || async {
-        ensure!(tricord.log().contains("keeping expired results"), "the cleanup has not run");
-        Ok(())
-    })
-    .await?;
+    tricord.wait_for_log(TIMEOUT * 2, "keeping expired results").await?;
     assert_ne!(query_rows(&client, query).await?, oldest);
     eventually(TIMEOUT, || async {
         ensure!(send_query(&former, query, &[]).await?.status == 400, "the expired table still exists");

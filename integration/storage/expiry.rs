@@ -114,12 +114,7 @@ async fn confirmation_from_the_command_line_is_audited() -> Result<()> {
     let server = SingleProcess::builder(BINARY).flags(["--shards=1"]).start().await?;
     confirm(server.rpc()).await?;
 
-    eventually(TIMEOUT, || async {
-        let log = server.log();
-        ensure!(log.contains("action=confirm-expiry"), "{log}");
-        Ok(())
-    })
-    .await
+    server.wait_for_log(TIMEOUT, "action=confirm-expiry").await
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -9,7 +9,7 @@ use serde_json::json;
 use tricord_ingester::decode::otlp::{OtlpSignal, to_protobuf};
 use tricord_testkit::{
     METRICS_REQUEST, SingleProcess, SpanKind, TRACES_REQUEST, TestClient, TestSpan, encode_like_collector,
-    eventually, items, now_ns, otlp_attributes, resource_spans, trace_export_body,
+    items, now_ns, otlp_attributes, resource_spans, trace_export_body,
 };
 
 use super::apis::TRACE_ID;
@@ -82,12 +82,7 @@ async fn span_in_both_encodings_is_stored_and_counted_once() -> Result<()> {
         (r#"traces_service_graph_request_total{server="orders", connection_type="database"}"#, 1.0),
         ("sum(traces_spanmetrics_calls_total)", 3.0),
     ] {
-        eventually(TIMEOUT, || async {
-            let value = client.value(query, None).await?;
-            ensure!(value == expected, "{query} is {value}, expected {expected}");
-            Ok(())
-        })
-        .await?;
+        client.wait_for_value(TIMEOUT, query, expected).await?;
     }
 
     check_stored_spans(&client).await?;

@@ -184,6 +184,19 @@ impl SingleProcess {
         }
     }
 
+    /// Waits until the log contains `text`.
+    ///
+    /// # Errors
+    /// Fails if `timeout` elapses.
+    pub async fn wait_for_log(&self, timeout: Duration, text: &str) -> Result<()> {
+        eventually(timeout, || async {
+            let log = self.log();
+            ensure!(log.contains(text), "no {text:?} in the log: {log}");
+            Ok(())
+        })
+        .await
+    }
+
     /// Sends `SIGKILL` and waits for the process to exit.
     ///
     /// # Errors

@@ -3,7 +3,9 @@
 use std::future::Future;
 use std::time::{Duration, Instant};
 
-use anyhow::{Result, bail};
+use anyhow::{Result, bail, ensure};
+
+use crate::client::TestClient;
 
 /// Timeout for process startup, sized for a busy machine.
 pub const START_TIMEOUT: Duration = Duration::from_secs(90);
@@ -33,5 +35,33 @@ where
 
         let interval = (started.elapsed() / 10).clamp(MIN_POLL_INTERVAL, MAX_POLL_INTERVAL);
         tokio::time::sleep(interval).await;
+    }
+}
+
+impl TestClient {
+    /// Waits until an instant query has a single result with the value `expected`.
+    ///
+    /// # Errors
+    /// Fails if `timeout` elapses.
+    pub async fn wait_for_value(&self, timeout: Duration, query: &str, expected: f64) -> Result<()> {
+        eventually(timeout, || async {
+            let value = self.value(query, None).await?;
+            ensure!(value == expected, "{query} is {value}, expected {expected}");
+            Ok(())
+        })
+        .await
+    }
+
+    /// Waits until a series of `/metrics`, given by its name with labels, has the value `expected`.
+    ///
+    /// # Errors
+    /// Fails if `timeout` elapses.
+    pub async fn wait_for_metric(&self, timeout: Duration, series: &str, expected: f64) -> Result<()> {
+        eventually(timeout, || async {
+            let value = self.metric_value(series).await?;
+            ensure!(value == expected, "{series} is {value}, expected {expected}");
+            Ok(())
+        })
+        .await
     }
 }
