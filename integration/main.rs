@@ -24,6 +24,7 @@ mod minio_server;
 mod mock_server;
 mod notifications;
 mod pipelines;
+mod process_memory;
 mod profiles;
 mod prometheus_process;
 mod rules;

@@ -13,6 +13,7 @@ use tricord_testkit::{ClusterTopology, LocalCluster, RemoteSeries, TestClient, e
 
 use super::oracle::{OracleWriter, check_readable, now_ms, write_probe};
 use super::{BINARY, TIMEOUT, check_reported, ingester_and_proxy, run_tricord};
+use crate::process_memory::memory_mib;
 
 /// The `--memory-limit` of each process.
 const MEMORY_LIMIT_MIB: u64 = 128;
@@ -24,13 +25,6 @@ const NEW_SERIES_PER_REQUEST: u64 = 2_000;
 const NO_MEMORY_ERROR: &str = "no memory for more series of tenant flood";
 /// The parts of the cluster status during a flood.
 const FLOOD_STATUS: [&str; 2] = ["short of memory", "new series of tenant flood;"];
-
-fn resident_mib(pid: u32) -> Result<u64> {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).context("no VmRSS")?;
-    let kib: u64 = line.trim().trim_end_matches(" kB").parse()?;
-    Ok(kib / 1024)
-}
 
 /// Writes new series until `stop` is set. Returns the numbers of accepted series and rejected requests.
 async fn flood_new_series(
@@ -110,7 +104,7 @@ impl SeriesFlood {
 }
 
 fn check_resident_memory(name: &str, pid: u32, limit_mib: u64) -> Result<()> {
-    let mib = resident_mib(pid).with_context(|| format!("{name} has exited"))?;
+    let mib = memory_mib(pid, "VmRSS").with_context(|| format!("{name} has exited"))?;
     ensure!(
         mib <= limit_mib + MAX_OVERHEAD_MIB,
         "{name} uses {mib} MiB with a memory limit of {limit_mib} MiB"
@@ -314,7 +308,7 @@ async fn connection_bursts_do_not_block_writes_or_leak_sockets() -> Result<()> {
         Ok(())
     })
     .await?;
-    let mib = resident_mib(member.pid)?;
+    let mib = memory_mib(member.pid, "VmRSS")?;
     ensure!(mib <= MAX_OVERHEAD_MIB, "the ingester uses {mib} MiB");
     ensure!(
         proxy.value("count(visited)", None).await? == (CLIENTS / 2) as f64,

@@ -9,15 +9,9 @@ use anyhow::{Context, Result, ensure};
 use tricord_testkit::{SingleProcess, TestStream, now_ns};
 
 use crate::BINARY;
+use crate::process_memory::memory_mib;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
-
-/// Returns the peak resident memory of a process, in MiB.
-fn peak_rss_mib(pid: u32) -> Result<u64> {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
-    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).context("no VmHWM")?;
-    Ok(line.trim().trim_end_matches(" kB").parse::<u64>()? >> 10)
-}
 
 /// Returns `count` series with one sample each, in the text exposition format.
 fn series_text(count: usize) -> String {
@@ -56,7 +50,7 @@ async fn stalled_clients_use_bounded_memory() -> Result<()> {
     ensure!(accepted > 0 && rejected > 0, "{accepted} requests were accepted, {rejected} rejected");
     let reserved = client.metric_value("tricord_proxy_memory_bytes").await?;
     ensure!(reserved > 0.0 && reserved <= f64::from(64 << 20), "responses hold {reserved} bytes");
-    let peak = peak_rss_mib(tricord.process().pid())?;
+    let peak = memory_mib(tricord.process().pid(), "VmHWM")?;
     ensure!(peak < 700, "{peak} MiB were resident");
     ensure!(client.value("count(many)", None).await? == 1_000.0, "other queries must keep working");
     drop(stalled);

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use futures::future::try_join_all;
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
 use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue, any_value};
@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use tricord_testkit::{SingleProcess, TestClient, TestStream, eventually, log_push_body, now_ns};
 
 use crate::BINARY;
+use crate::process_memory::memory_mib;
 
 const TIMEOUT: Duration = Duration::from_secs(120);
 const LIMIT_MIB: u64 = 256;
@@ -129,16 +130,8 @@ async fn check_nothing_lost(client: &TestClient) -> Result<()> {
     Ok(())
 }
 
-/// Returns a field of `/proc/PID/status` in MiB.
-fn status_mib(pid: u32, field: &str) -> Result<u64> {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
-    let line =
-        status.lines().find_map(|line| line.strip_prefix(field)).with_context(|| format!("no {field}"))?;
-    Ok(line.trim().trim_end_matches(" kB").parse::<u64>()? >> 10)
-}
-
 pub(super) fn peak_resident_mib(pid: u32) -> Result<u64> {
-    Ok(status_mib(pid, "VmHWM:")?.saturating_sub(status_mib(pid, "RssFile:")?) + CODE_MIB)
+    Ok(memory_mib(pid, "VmHWM")?.saturating_sub(memory_mib(pid, "RssFile")?) + CODE_MIB)
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -14,6 +14,7 @@ use serde_json::Value;
 use tricord_testkit::{HttpResponse, SingleProcess, TestClient, now_ns};
 
 use crate::BINARY;
+use crate::process_memory::memory_bytes;
 use crate::traces::apis::TRACE_ID;
 
 /// `LARGE_TRACE_SPANS` overrides this size.
@@ -84,16 +85,6 @@ async fn send_spans(client: &TestClient, start_ns: u64, spans: std::ops::Range<u
     Ok(())
 }
 
-/// Returns a memory field of `/proc/<pid>/status`, in bytes.
-fn read_proc_status_bytes(pid: u32, name: &str) -> Result<usize> {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
-    let line = status
-        .lines()
-        .find_map(|line| line.strip_prefix(name))
-        .context("field not found in the process status")?;
-    Ok(line.trim_matches([':', '\t', ' ', 'k', 'B']).parse::<usize>()? * 1024)
-}
-
 /// Sends a request and logs its cost. Returns the response and how far the server's peak resident memory
 /// rose, in bytes.
 async fn measure_request(
@@ -104,10 +95,10 @@ async fn measure_request(
     let (client, pid) = (tricord.client().with_timeout(Duration::from_secs(300)), tricord.process().pid());
     // Reset the peak (`VmHWM`) to the current resident size.
     std::fs::write(format!("/proc/{pid}/clear_refs"), "5")?;
-    let (rss_before, started) = (read_proc_status_bytes(pid, "VmRSS")?, Instant::now());
+    let (rss_before, started) = (memory_bytes(pid, "VmRSS")?, Instant::now());
     let response = client.get(path, parameters).await?;
     let elapsed = started.elapsed();
-    let memory_growth = read_proc_status_bytes(pid, "VmHWM")?.saturating_sub(rss_before);
+    let memory_growth = memory_bytes(pid, "VmHWM")?.saturating_sub(rss_before);
     let summary =
         format!("{elapsed:?}, {} bytes, {} MiB more memory", response.body.len(), memory_growth >> 20);
     writeln!(std::io::stderr(), "{path} {parameters:?}: {summary}")?;

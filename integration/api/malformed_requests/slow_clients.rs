@@ -11,6 +11,7 @@ use tricord_testkit::{SingleProcess, TestClient, eventually, free_ports};
 
 use crate::BINARY;
 use crate::logs::shippers::check_lines;
+use crate::process_memory::memory_mib;
 use crate::security::web_config::{https_client, write_certificate};
 
 const TIMEOUT: Duration = Duration::from_secs(90);
@@ -30,12 +31,6 @@ fn socket_count(pid: u32) -> Result<usize> {
     let files = std::fs::read_dir(format!("/proc/{pid}/fd"))?;
     let links = files.filter_map(|file| std::fs::read_link(file.ok()?.path()).ok());
     Ok(links.filter(|link| link.to_string_lossy().starts_with("socket:")).count())
-}
-
-fn resident_mib(pid: u32) -> Result<u64> {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:")).context("no VmRSS")?;
-    Ok(line.trim().trim_end_matches(" kB").parse::<u64>()? >> 10)
 }
 
 async fn connect_and_send(address: &str, bytes: &[u8]) -> Result<TcpStream> {
@@ -118,7 +113,7 @@ async fn slow_and_abusive_clients_do_not_block_others() -> Result<()> {
     raise_open_file_limit();
     let (pid, client) = (tricord.process().pid(), tricord.client().with_timeout(REQUEST_TIMEOUT));
     check_served(&client, 0).await?;
-    let (sockets_before, mib_before) = (socket_count(pid)?, resident_mib(pid)?);
+    let (sockets_before, mib_before) = (socket_count(pid)?, memory_mib(pid, "VmRSS")?);
 
     // Clients that the server must disconnect.
     let mut slow_clients = JoinSet::new();
@@ -173,7 +168,7 @@ async fn slow_and_abusive_clients_do_not_block_others() -> Result<()> {
         ensure!(started.elapsed() < TIMEOUT, "{} slow clients were never disconnected", slow_clients.len());
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
-    let growth_mib = resident_mib(pid)?.saturating_sub(mib_before);
+    let growth_mib = memory_mib(pid, "VmRSS")?.saturating_sub(mib_before);
     ensure!(
         growth_mib < MAX_MEMORY_GROWTH_MIB,
         "{} clients use {growth_mib} MiB of server memory",
