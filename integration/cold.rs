@@ -1,5 +1,8 @@
 //! Tests of the cold tier. Most of them send the same data to a server with cold storage and to a reference server
 //! without it, and compare the responses byte by byte.
+//!
+//! A merge also moves all days that are due to cold storage, and cleaning the tombstones also rewrites the objects
+//! that have deleted data.
 
 mod batch;
 mod bucket;
@@ -25,11 +28,6 @@ use crate::all_signals_fixture::write_config;
 use crate::traces::span_metrics::SHORT_INTERVAL_FLAG;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
-const FLUSH_PATH: &str = "/api/v1/admin/flush";
-/// Also moves all days that are due to cold storage.
-const MERGE_PATH: &str = "/api/v1/admin/merge";
-/// Also rewrites the objects that have deleted data.
-const CLEAN_PATH: &str = "/api/v1/admin/tsdb/clean_tombstones";
 /// Makes data nodes delete unused objects soon, but not before all replicas have stopped using them.
 const SHORT_DELETE_DELAY_FLAG: &str = "--querier-cold-delete-delay=3s";
 /// Pending span metrics keep flushed entries in the WAL, which delays cleanups and makes restarts replay them.
@@ -60,10 +58,6 @@ fn data_node_clients(cluster: &LocalCluster) -> Vec<TestClient> {
     nodes.map(|member| TestClient::new(&member.http)).collect()
 }
 
-async fn post_admin(client: &TestClient, path: &str) -> Result<()> {
-    client.post(path, &[], "").await?.success().map(drop)
-}
-
 /// Checks that each node refers to at least `min_objects` objects, and has no unfinished move.
 async fn check_moved(nodes: &[TestClient], min_objects: usize) -> Result<()> {
     for node in nodes {
@@ -85,7 +79,7 @@ pub(crate) async fn move_to_cold(
     min_objects: usize,
 ) -> Result<()> {
     eventually(TIMEOUT, || async {
-        post_admin(reader, MERGE_PATH).await?;
+        reader.admin("merge").await?;
         check_moved(nodes, min_objects).await
     })
     .await

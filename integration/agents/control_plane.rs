@@ -49,10 +49,6 @@ impl RunningClient {
     }
 }
 
-async fn get(client: &TestClient, path: &str) -> Result<Value> {
-    client.get_json(path, &[]).await
-}
-
 async fn put_policy(client: &TestClient, path: &str, policy: &Value) -> Result<()> {
     client.request("PUT", path, policy.to_string()).await?.success().map(drop)
 }
@@ -60,7 +56,7 @@ async fn put_policy(client: &TestClient, path: &str, policy: &Value) -> Result<(
 /// Waits until a field of the policy has a value, and returns the policy.
 async fn wait_for_policy(client: &TestClient, pointer: &str, expected: Value) -> Result<Value> {
     eventually(TIMEOUT, || async {
-        let policy = get(client, POLICY).await?["data"].take();
+        let policy = client.get_json(POLICY, &[]).await?["data"].take();
         ensure!(policy.pointer(pointer) == Some(&expected), "{pointer} is not {expected}: {policy}");
         Ok(policy)
     })
@@ -88,7 +84,7 @@ async fn sampled_instances(proxy: &TestClient) -> Result<BTreeSet<String>> {
     let mut instances = BTreeSet::new();
     for instance in (0..100).map(|number| format!("pod-{number}")) {
         let path = format!("/sampling?service=checkout&environment=prod&version=1.30&instance={instance}");
-        if get(proxy, &path).await?["probabilisticSampling"]["samplingRate"] == 0.5 {
+        if proxy.get_json(&path, &[]).await?["probabilisticSampling"]["samplingRate"] == 0.5 {
             instances.insert(instance);
         }
     }
@@ -135,9 +131,9 @@ async fn rollout_reaches_the_same_agents_through_any_proxy_and_halts_on_failure(
     cluster.restart_all().await?;
     assert_eq!(wait_for_policy(&first, "/agents/matched", json!(100)).await?["state"], "halted");
     agents.wait_until(|current: &OfferHistory| *current == history).await?;
-    assert_eq!(eventually(TIMEOUT, || get(&second, AGENTS)).await?["data"]["total"], 100);
+    assert_eq!(eventually(TIMEOUT, || second.get_json(AGENTS, &[])).await?["data"]["total"], 100);
     let other_tenant = second.with_tenant("other");
-    assert_eq!(eventually(TIMEOUT, || get(&other_tenant, AGENTS)).await?["data"]["total"], 0);
+    assert_eq!(eventually(TIMEOUT, || other_tenant.get_json(AGENTS, &[])).await?["data"]["total"], 0);
     Ok(())
 }
 
@@ -286,7 +282,7 @@ async fn jaeger_client_follows_sampling_policies() -> Result<()> {
     // Each proxy polls the policies, so the next one behind a balancer may not have the change yet.
     let expected = json!({"strategyType": "PROBABILISTIC", "probabilisticSampling": {"samplingRate": 0.25}});
     let strategies = eventually(TIMEOUT, || async {
-        let strategy = get(&client, "/api/sampling?service=cart").await?;
+        let strategy = client.get_json("/api/sampling?service=cart", &[]).await?;
         ensure!(strategy == expected, "{strategy}");
 
         let method = "/jaeger.api_v2.SamplingManager/GetSamplingStrategy";
@@ -302,7 +298,7 @@ async fn jaeger_client_follows_sampling_policies() -> Result<()> {
     let output = run_tricord(&["agents", "rollback", "checkout", "--url", server.http()]).await?;
     assert!(output.contains("halted"), "{output}");
     sampler.wait_until(|kept: &Value| is_quarter(&kept["pay"])).await?;
-    let changes = get(&client, "/api/v1/changes?kind=agent_policy").await?.to_string();
+    let changes = client.get_json("/api/v1/changes?kind=agent_policy", &[]).await?.to_string();
     assert!(changes.contains("agent policy checkout, revision 1: rolled back"), "{changes}");
     run_tricord(&["agents", "delete", "all", "--url", server.http()]).await?;
     sampler.wait_until(|kept: &Value| kept["browse"] == 2000).await?;

@@ -13,10 +13,6 @@ async fn save(client: &TestClient, request: Value) -> Result<u16> {
     Ok(client.request("POST", "/grafana/api/dashboards/db", request.to_string()).await?.status)
 }
 
-async fn read(client: &TestClient, path: &str) -> Result<Value> {
-    client.get_json(path, &[]).await
-}
-
 async fn list_titles(client: &TestClient, params: &[(&str, &str)]) -> Result<Vec<Value>> {
     let hits = client.get_json("/grafana/api/search", params).await?;
     Ok(hits.as_array().into_iter().flatten().map(|hit| hit["title"].clone()).collect())
@@ -48,11 +44,11 @@ async fn changes_are_versioned_and_survive_a_kill_and_a_restore() -> Result<()> 
     client.request("PUT", "/api/v1/views/Slow%20orders", view).await?.success()?;
     let other = server.client().with_tenant("other");
     assert_eq!(other.get(SHOP, &[]).await?.status, 404);
-    assert_eq!(read(&other, "/api/v1/views").await?["data"]["views"], json!([]));
+    assert_eq!(other.get_json("/api/v1/views", &[]).await?["data"]["views"], json!([]));
 
     server.kill().await?;
     server.restart().await?;
-    eventually(START_TIMEOUT, || read(&client, SHOP)).await?;
+    eventually(START_TIMEOUT, || client.get_json(SHOP, &[])).await?;
 
     eventually(START_TIMEOUT, || client.import("orders 1\n")).await?;
     let location = server.dir().join("backup");
@@ -61,20 +57,20 @@ async fn changes_are_versioned_and_survive_a_kill_and_a_restore() -> Result<()> 
     restore(target.rpc(), &location).await?;
 
     let client = target.client();
-    let mut stored = read(&client, SHOP).await?["dashboard"].take();
+    let mut stored = client.get_json(SHOP, &[]).await?["dashboard"].take();
     ensure!(stored.as_object_mut().and_then(|fields| fields.remove("id")).is_some());
     assert_eq!(stored, shop("Third", 3));
-    assert_eq!(read(&client, "/api/v1/views").await?["data"]["views"][0]["name"], "Slow orders");
+    assert_eq!(client.get_json("/api/v1/views", &[]).await?["data"]["views"][0]["name"], "Slow orders");
 
     client.request("DELETE", SHOP, "").await?.success()?;
     assert_eq!(client.get(SHOP, &[]).await?.status, 404);
     assert_eq!(list_titles(&client, &[("deleted", "true")]).await?, ["Third"]);
 
-    let first = read(&client, &format!("{SHOP}/versions/1")).await?["data"].take();
+    let first = client.get_json(&format!("{SHOP}/versions/1"), &[]).await?["data"].take();
     assert_eq!(save(&client, json!({"dashboard": first})).await?, 200);
     assert_eq!(list_titles(&client, &[]).await?, ["First"]);
     ensure!(list_titles(&client, &[("limit", "1"), ("page", "2")]).await?.is_empty());
-    assert_eq!(read(&client, &format!("{SHOP}/versions")).await?["versions"][0]["version"], 4);
+    assert_eq!(client.get_json(&format!("{SHOP}/versions"), &[]).await?["versions"][0]["version"], 4);
     Ok(())
 }
 
@@ -93,7 +89,7 @@ async fn the_files_of_a_directory_are_read_only_dashboards() -> Result<()> {
     let server = SingleProcess::builder(BINARY).flags([flag]).start().await?;
     let client = server.client().with_tenant("shop");
     assert_eq!(eventually(START_TIMEOUT, || list_titles(&client, &[])).await?, ["Shop"]);
-    assert_eq!(read(&client, SHOP).await?["meta"]["folderTitle"], "team");
+    assert_eq!(client.get_json(SHOP, &[]).await?["meta"]["folderTitle"], "team");
     assert_eq!(save(&client, json!({"dashboard": shop("Changed", 1)})).await?, 400);
     assert_eq!(server.client().get(SHOP, &[]).await?.status, 404);
 

@@ -36,7 +36,7 @@ async fn start_with_backup(location: &Path) -> Result<SingleProcess> {
     let single = SingleProcess::builder(BINARY).flags(["--shards=2", ADMIN_API_FLAG]).start().await?;
     let client = single.client();
     client.remote_write(&load_series(now_ms() - (HOURS + 1) * HOUR_MS)).await?;
-    client.post("/api/v1/admin/merge", &[], "").await?.success()?;
+    client.admin("merge").await?;
     backup(single.rpc(), location, &[]).await?;
     Ok(single)
 }

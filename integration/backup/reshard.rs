@@ -195,7 +195,7 @@ async fn data_beyond_a_shorter_retention_is_kept_for_the_grace_period() -> Resul
 
     let mut target = start_single(&[], &["--shards=2", "--retention=30d", ADMIN_API_FLAG]).await?;
     restore(target.rpc(), &location).await?;
-    target.client().post("/api/v1/admin/merge", &[], "").await?.success()?;
+    target.client().admin("merge").await?;
 
     target.terminate().await?;
     target.restart_with(&["--retention=400d"]).await?;
@@ -275,7 +275,7 @@ async fn downsampled_metrics_and_sampled_traces_need_consent() -> Result<()> {
             "not sampled"
         );
         client.flush().await?;
-        client.post("/api/v1/admin/tsdb/clean_tombstones", &[], "").await?.success().map(drop)
+        client.admin("tsdb/clean_tombstones").await
     })
     .await?;
 
@@ -308,7 +308,7 @@ async fn downsampled_metrics_and_sampled_traces_need_consent() -> Result<()> {
     let client = target.client();
     check_lost_sums(&client, start_ms + 2 * HOUR_MS).await?;
     client.flush().await?;
-    client.post("/api/v1/admin/merge", &[], "").await?.success()?;
+    client.admin("merge").await?;
     check_lost_sums(&client, start_ms + 2 * HOUR_MS).await?;
     Ok(())
 }

@@ -7,9 +7,7 @@ use super::batch::TestBatch;
 use super::bucket::{FIRST_BUCKET, TestObjectStorage};
 use super::comparison::ServerComparison;
 use super::s3_proxy::{S3Operation, S3Proxy, S3Request};
-use super::{
-    MERGE_PATH, SHORT_DELETE_DELAY_FLAG, TIMEOUT, data_node_clients, move_to_cold, post_admin, three_replicas,
-};
+use super::{SHORT_DELETE_DELAY_FLAG, TIMEOUT, data_node_clients, move_to_cold, three_replicas};
 
 /// Makes each object larger than one read of a query.
 const BULK_RECORDS: i64 = 2_000;
@@ -24,7 +22,7 @@ async fn object_storage_holds_one_copy_and_gets_few_requests() -> Result<()> {
     let batches =
         [12, 11, 10].map(|days| TestBatch { bulk_records: BULK_RECORDS, ..TestBatch::days_ago(days) });
     servers.write(&batches).await?;
-    post_admin(&servers.reference.client(), MERGE_PATH).await?;
+    servers.reference.client().admin("merge").await?;
     move_to_cold(&servers.reader, &nodes, 2 * batches.len()).await?;
 
     // Each of these reads another day, so none of them finds its data in a cache.

@@ -11,8 +11,7 @@ use super::comparison::ServerComparison;
 use super::s3_proxy::FaultEffect::{HoldRequest, HoldResponse};
 use super::s3_proxy::{S3Fault, S3Operation, S3Proxy};
 use super::{
-    CLEAN_PATH, FLUSH_PATH, SHORT_DELETE_DELAY_FLAG, SPAN_METRICS_FLAGS, TIMEOUT, check_moved,
-    data_node_clients, post_admin, three_replicas,
+    SHORT_DELETE_DELAY_FLAG, SPAN_METRICS_FLAGS, TIMEOUT, check_moved, data_node_clients, three_replicas,
 };
 use crate::faults::{check_healthy, cluster_status};
 
@@ -53,7 +52,7 @@ async fn killing_the_primary_during_uploads_to_object_storage_loses_nothing() ->
         servers.write(&[batch]).await?;
         // A day moves only if all of its data is flushed, and processing its spans adds some after a delay.
         eventually(TIMEOUT, || async {
-            post_admin(&servers.reader, FLUSH_PATH).await?;
+            servers.reader.flush().await?;
             tokio::time::sleep(FLUSH_INTERVAL).await;
             storage.proxy.check_held()
         })
@@ -71,7 +70,7 @@ async fn killing_the_primary_during_uploads_to_object_storage_loses_nothing() ->
         servers.delete(&batches[index], 1).await?;
         // This request fails, because the primary is killed while it runs.
         let reader = servers.reader.clone();
-        let cleanup = tokio::spawn(async move { post_admin(&reader, CLEAN_PATH).await });
+        let cleanup = tokio::spawn(async move { reader.admin("tsdb/clean_tombstones").await });
         crash_primary(&mut cluster, &storage.proxy, batches.len()).await.context(step)?;
         cleanup.abort();
         servers.check(&batches).await.context(step)?;

@@ -7,10 +7,7 @@ use tricord_testkit::{SingleProcess, eventually};
 use super::batch::{STEPS, TestBatch};
 use super::bucket::{ColdFiles, is_archive_file, is_file_of_day};
 use super::comparison::ServerComparison;
-use super::{
-    BINARY, CLEAN_PATH, SHORT_DELETE_DELAY_FLAG, SPAN_METRICS_FLAGS, TIMEOUT, move_to_cold, post_admin,
-    shared_flags,
-};
+use super::{BINARY, SHORT_DELETE_DELAY_FLAG, SPAN_METRICS_FLAGS, TIMEOUT, move_to_cold, shared_flags};
 use crate::faults::run_tricord;
 use crate::storage::released::{parse_stored_results, released_archives, start_from_archive};
 
@@ -116,7 +113,7 @@ async fn downsampling_applies_to_cold_data() -> Result<()> {
     }
 
     move_to_cold(&client, &nodes, 4).await?;
-    eventually(TIMEOUT, || post_admin(&client, CLEAN_PATH)).await?;
+    eventually(TIMEOUT, || client.admin("tsdb/clean_tombstones")).await?;
     let files = cold.wait_until_no_orphans(&nodes).await?;
     ensure!(raw_files.keys().all(|name| !files.contains_key(name)), "raw objects remain: {files:#?}");
 

@@ -8,8 +8,8 @@ use super::bucket::{FIRST_BUCKET, TestObjectStorage, is_archive_file, is_file_of
 use super::comparison::ServerComparison;
 use super::s3_proxy::{FaultEffect, S3Fault, S3Operation};
 use super::{
-    CLEAN_PATH, FLUSH_PATH, SHORT_DELETE_DELAY_FLAG, SPAN_METRICS_FLAGS, TIMEOUT, check_moved,
-    data_node_clients, move_to_cold, post_admin, three_replicas,
+    SHORT_DELETE_DELAY_FLAG, SPAN_METRICS_FLAGS, TIMEOUT, check_moved, data_node_clients, move_to_cold,
+    three_replicas,
 };
 
 /// Two shards, two days and two retention classes.
@@ -36,12 +36,12 @@ async fn responses_are_identical_after_moving_to_object_storage() -> Result<()> 
     storage.proxy.set_fault(Some(hold_uploads));
     servers.write(&batches).await?;
     servers.delete(&older, 1).await?;
-    post_admin(&servers.reader, FLUSH_PATH).await?;
+    servers.reader.flush().await?;
     servers.delete(&newer.for_archive(), 2).await?;
     servers.check(&batches).await.context("before tiering")?;
     storage.proxy.set_fault(None);
     eventually(TIMEOUT, || async {
-        post_admin(&servers.reader, FLUSH_PATH).await?;
+        servers.reader.flush().await?;
         check_moved(&nodes, OBJECTS).await
     })
     .await
@@ -66,7 +66,7 @@ async fn responses_are_identical_after_moving_to_object_storage() -> Result<()> 
 
     servers.delete(&newer, 3).await?;
     servers.check(&batches).await.context("after a delete")?;
-    eventually(TIMEOUT, || post_admin(&servers.reader, CLEAN_PATH)).await?;
+    eventually(TIMEOUT, || servers.reader.admin("tsdb/clean_tombstones")).await?;
     let after = bucket.wait_until_no_orphans(&nodes).await?;
     let replaced: Vec<&String> = before.keys().filter(|name| !after.contains_key(*name)).collect();
     ensure!(

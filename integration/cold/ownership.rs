@@ -9,9 +9,7 @@ use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess, eventually};
 use super::batch::TestBatch;
 use super::bucket::{ColdFiles, FIRST_BUCKET, TestObjectStorage};
 use super::s3_proxy::{FaultEffect, S3Fault, S3Operation};
-use super::{
-    BINARY, MERGE_PATH, TIMEOUT, data_node_clients, move_to_cold, post_admin, shared_flags, three_replicas,
-};
+use super::{BINARY, TIMEOUT, data_node_clients, move_to_cold, shared_flags, three_replicas};
 use crate::backup::{backup, restore_error};
 use crate::faults::run_tricord;
 
@@ -52,7 +50,7 @@ async fn copy_original(dir: &TempDir) -> Result<()> {
 }
 
 async fn check_merge_fails(single: &SingleProcess, expected: &str) -> Result<()> {
-    let response = single.client().post(MERGE_PATH, &[], "").await?;
+    let response = single.client().post("/api/v1/admin/merge", &[], "").await?;
     ensure!(response.text().contains(expected), "{}", response.text());
     Ok(())
 }
@@ -85,7 +83,7 @@ async fn copy_is_read_only_until_its_original_is_removed() -> Result<()> {
     copy.restart().await?;
     let client = copy.client();
     eventually(TIMEOUT, || async {
-        post_admin(&client, MERGE_PATH).await?;
+        client.admin("merge").await?;
         ensure!(cold.list().await? != files, "the moved directory uploaded nothing");
         Ok(())
     })
@@ -202,7 +200,7 @@ async fn denied_read_of_the_missing_marker_is_not_an_outage() -> Result<()> {
 
     let single = storage.start_single(FIRST_BUCKET, &["--shards=1"]).await?;
     let client = single.client();
-    eventually(TIMEOUT, || post_admin(&client, MERGE_PATH)).await
+    eventually(TIMEOUT, || client.admin("merge")).await
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -225,7 +223,7 @@ async fn nothing_moves_until_all_replicas_share_the_directory() -> Result<()> {
     let sample = format!("orders 7 {}\n", tricord_runtime::now_ms() - 10 * 86_400_000);
     eventually(TIMEOUT, || ingester.import(&sample)).await?;
     eventually(TIMEOUT, || async {
-        let response = proxy.post(MERGE_PATH, &[], "").await?;
+        let response = proxy.post("/api/v1/admin/merge", &[], "").await?;
         ensure!(response.text().contains("cannot read what this node writes"), "{}", response.text());
         Ok(())
     })

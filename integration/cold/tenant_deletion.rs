@@ -10,8 +10,8 @@ use tricord_model::time_units::DAY_MS;
 use tricord_testkit::{ClusterTopology, FakeClock, LocalCluster, SingleProcess, TestClient, eventually};
 
 use super::{
-    BINARY, FLUSH_PATH, SHORT_DELETE_DELAY_FLAG, SPAN_METRICS_FLAGS, TIMEOUT, data_node_clients,
-    move_to_cold, post_admin, shared_flags,
+    BINARY, SHORT_DELETE_DELAY_FLAG, SPAN_METRICS_FLAGS, TIMEOUT, data_node_clients, move_to_cold,
+    shared_flags,
 };
 use crate::faults::oracle::now_ms;
 use crate::faults::{cluster_status, replace_data_node, run_tricord};
@@ -82,7 +82,7 @@ impl TwoTenants {
             if tier == 0 {
                 move_to_cold(&reader, nodes, 2).await?;
             } else if tier == 1 {
-                post_admin(&reader, FLUSH_PATH).await?;
+                reader.flush().await?;
             }
         }
 

@@ -75,7 +75,7 @@ impl CatalogFixture {
     /// Writes all data, and flushes some of it.
     async fn write_all(self, writer: &TestClient, reader: &TestClient) -> Result<()> {
         self.write(writer, FLUSHED_MINUTES).await?;
-        run_admin_action(reader, "flush").await?;
+        reader.flush().await?;
         self.write(writer, UNFLUSHED_MINUTES).await
     }
 
@@ -118,10 +118,6 @@ async fn list_resources(client: &TestClient, start_s: i64, end_s: i64) -> Result
     response["data"]["resources"].as_array().cloned().with_context(|| format!("no resources in {response}"))
 }
 
-async fn run_admin_action(client: &TestClient, action: &str) -> Result<()> {
-    client.post(&format!("/api/v1/admin/{action}"), &[], "").await?.success().map(drop)
-}
-
 async fn start_single_process() -> Result<SingleProcess> {
     let flags = FLAGS.map(str::to_owned).into_iter().chain([format!("--shards={SHARDS}")]);
     SingleProcess::builder(BINARY).flags(flags).start().await
@@ -140,7 +136,7 @@ async fn catalog_survives_a_crash_compaction_and_restore() -> Result<()> {
     let backup = dir.path().join("backup").display().to_string();
     run_tricord(&["cluster", "backup", "--into", &backup, "--metadata", single.rpc()]).await?;
     for action in ["flush", "merge"] {
-        run_admin_action(&single.client(), action).await?;
+        single.client().admin(action).await?;
         fixture.check(&single.client()).await.with_context(|| format!("after {action}"))?;
     }
     single.terminate().await?;
@@ -204,7 +200,7 @@ async fn catalog_covers_the_data_of_released_versions() -> Result<()> {
             ["first_seen", "last_seen"].map(|field| host[field].as_f64().map(|s| (s * 1e3).round() as i64));
         ensure!(seen_ms == [Some(time_ms - 5 * HOUR_S * 1000), Some(time_ms + 24_000)], "{host}");
 
-        run_admin_action(&client, "merge").await?;
+        client.admin("merge").await?;
         let compacted = list_resources(&client, start_s, end_s).await?;
         ensure!(compacted == resources, "compaction changed the catalog of {}", archive.display());
     }

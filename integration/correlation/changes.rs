@@ -37,10 +37,6 @@ async fn post(client: &TestClient, path: &str, headers: &[(&str, &str)], body: V
     Ok(eventually(START_TIMEOUT, write).await.with_context(|| path.to_owned())?.text())
 }
 
-async fn get(client: &TestClient, path: &str, parameters: &[(&str, &str)]) -> Result<Value> {
-    Ok(client.get_json(path, parameters).await?["data"].take())
-}
-
 /// Checks that the query of each piece of evidence returns data.
 async fn check_queries(client: &TestClient, evidence: Vec<Value>) -> Result<()> {
     check_evidence(client, &json!({ "causes": [{ "summary": "changes", "evidence": evidence }] })).await
@@ -83,7 +79,7 @@ impl Deployment {
     }
 
     async fn verdict(&self, client: &TestClient) -> Result<Value> {
-        get(client, VERDICT, &[("service", self.service)]).await
+        client.get_data(VERDICT, &[("service", self.service)]).await
     }
 }
 
@@ -101,7 +97,7 @@ async fn write_records(client: &TestClient, records: &[(i64, &str)]) -> Result<(
 
 /// Lists the changes as `SECONDS SOURCES DESCRIPTION`, with times relative to `start_s`, and checks their queries.
 async fn list(client: &TestClient, start_s: i64) -> Result<Vec<String>> {
-    let data = get(client, CHANGES, &[]).await?;
+    let data = client.get_data(CHANGES, &[]).await?;
     let mut lines = Vec::new();
     for change in items(&data["changes"]) {
         check_queries(client, vec![change["evidence"].clone()]).await?;
@@ -162,7 +158,7 @@ async fn failing_dependency_does_not_make_a_deployment_bad() -> Result<()> {
             let range_ms = start_ms + minute * 60_000..start_ms + (minute + 10) * 60_000;
             write_telemetry(&client, &tricord_demo::generate(&scenario, range_ms)).await?;
         }
-        let report = get(&client, VERDICT, &[("service", ENTRY_SERVICE)]).await?;
+        let report = client.get_data(VERDICT, &[("service", ENTRY_SERVICE)]).await?;
         let summary = report["summary"].as_str().context("no summary")?;
         ensure!(
             report["verdict"] == "not_enough_data" && summary.contains("dependency shop/catalog"),
@@ -201,7 +197,7 @@ async fn previous_days_explain_the_morning_rise() -> Result<()> {
     ensure!(evidence.len() == 2 * 7, "a measurement is missing: {report}");
     check_queries(&client, evidence).await?;
 
-    let report = get(&client, VERDICT, &[("service", deployment.service), ("window", "1h")]).await?;
+    let report = client.get_data(VERDICT, &[("service", deployment.service), ("window", "1h")]).await?;
     ensure!(report["verdict"] != "good", "the window has not passed: {report}");
     Ok(())
 }
@@ -219,11 +215,9 @@ async fn repeated_requests_record_one_change_for_one_tenant() -> Result<()> {
     let form = [("service", "pay"), ("version", "2")];
     let first = client.api(CHANGES, &form).await?;
     assert_eq!(client.api(CHANGES, &form).await?, first);
-    assert_eq!(get(&client, CHANGES, &[("service", "pay")]).await?["changes"], json!([first]));
-    assert_eq!(get(&client, VERDICT, &form).await?["verdict"], "not_enough_data");
-    let lines = get(
-        &client,
-        "/loki/api/v1/query",
+    assert_eq!(client.get_data(CHANGES, &[("service", "pay")]).await?["changes"], json!([first]));
+    assert_eq!(client.get_data(VERDICT, &form).await?["verdict"], "not_enough_data");
+    let lines = client.get_data("/loki/api/v1/query",
         &[("query", r#"sum(count_over_time({tricord_event="change"}[1h]))"#)],
     )
     .await?;
@@ -334,7 +328,7 @@ async fn cluster_returns_the_same_bytes_as_a_single_process() -> Result<()> {
             deployment.write(&writer).await?;
             write_records(&writer, &[(deployment.start_s, "event.name=vcs.merge vcs.change.id=12")]).await?;
             post(&reader, CHANGES, &JSON, change.to_string().into_bytes()).await?;
-            let changes = get(&reader, CHANGES, &[]).await?;
+            let changes = reader.get_data(CHANGES, &[]).await?;
             let verdict = deployment.verdict(&reader).await?;
             ensure!(
                 items(&changes["changes"]).len() == 2 && verdict["verdict"] == "bad",

@@ -198,7 +198,7 @@ async fn results_are_identical_before_and_after_retention() -> Result<()> {
     server.restart_with(&["--retention=1h"]).await?;
     ensure!(client.query("requests_total", Some(fixture.start_s as f64)).await?.is_empty());
     fixture.check_results(&client, "outage", &expected).await?;
-    client.post("/api/v1/admin/merge", &[], "").await?.success()?;
+    client.admin("merge").await?;
     fixture.check_results(&client, "outage", &expected).await?;
     ensure!(client.get(&format!("{PATH}/outage"), &[]).await?.json()?["data"] == created);
     check_error(&fixture.create(&client, "late").await?, 400, "retention has already removed")
@@ -283,7 +283,7 @@ async fn snapshots_are_private_and_read_only() -> Result<()> {
 /// Flushes and cleans up until the data nodes have `expected` spans on disk.
 async fn wait_for_stored_spans(client: &TestClient, expected: i64) -> Result<()> {
     eventually(START_TIMEOUT, || async {
-        client.post("/api/v1/admin/tsdb/clean_tombstones", &[], "").await?.success()?;
+        client.admin("tsdb/clean_tombstones").await?;
         let metrics = client.metrics_text().await?;
         let lines = metrics.lines().filter(|line| line.starts_with("tricord_querier_class_spans"));
         let spans: f64 = lines.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum();

@@ -125,7 +125,7 @@ async fn matches_recorded_loki_responses() -> Result<()> {
     run_script("load.py", &[&format!("http://{}", tricord.http())])?;
     let before = find_differences(tricord.http(), tricord.dir())?;
     check_only_intentional(&before)?;
-    tricord.client().post("/api/v1/admin/merge", &[], "").await?.success()?;
+    tricord.client().admin("merge").await?;
     ensure!(find_differences(tricord.http(), tricord.dir())? == before, "responses changed after compaction");
     tricord.terminate().await?;
     tricord.restart().await?;

@@ -127,7 +127,7 @@ async fn spreading_a_stream_does_not_change_query_results() -> Result<()> {
     check_same_results(&proxy, &reference, range_ms).await.context("from memory")?;
 
     for client in [&proxy, &reference] {
-        client.post("/api/v1/admin/merge", &[], "").await?.success()?;
+        client.admin("merge").await?;
     }
     check_same_results(&proxy, &reference, range_ms).await.context("from disk")?;
 

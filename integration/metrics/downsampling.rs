@@ -166,7 +166,7 @@ async fn downsampling_keeps_results_through_cleanup_and_restarts() -> Result<()>
 
     eventually(Duration::from_secs(30), || async {
         admin.flush().await?;
-        admin.post("/api/v1/admin/tsdb/clean_tombstones", &[], "").await?.success()?;
+        admin.admin("tsdb/clean_tombstones").await?;
         let stored = admin.sum_metric("tricord_querier_class_samples").await?;
         ensure!(stored < 5.0 * SCRAPES as f64, "{stored} samples are on disk");
         Ok(())
@@ -193,7 +193,7 @@ async fn downsampling_keeps_results_through_cleanup_and_restarts() -> Result<()>
     ensure!(partly_deleted["warnings"].to_string().contains("is approximate"), "{partly_deleted}");
     eventually(Duration::from_secs(30), || async {
         admin.flush().await?;
-        admin.post("/api/v1/admin/tsdb/clean_tombstones", &[], "").await?.success()?;
+        admin.admin("tsdb/clean_tombstones").await?;
         ensure!(admin.sum_metric("tricord_querier_tombstones").await? == 0.0, "a tombstone remains");
         Ok(())
     })

@@ -16,7 +16,7 @@ use anyhow::{Result, ensure};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use serde::Deserialize;
-use serde_json::{Value, json};
+use serde_json::json;
 use tempfile::TempDir;
 use tricord_testkit::{SingleProcess, TestClient, eventually, free_ports};
 
@@ -64,13 +64,9 @@ struct ActiveTarget {
     discovered_labels: Labels,
 }
 
-async fn api_data(client: &TestClient, path: &str) -> Result<Value> {
-    Ok(client.get_json(path, &[]).await?["data"].take())
-}
-
 /// Returns the active targets, sorted by their labels.
 async fn active_targets(client: &TestClient) -> Result<Vec<ActiveTarget>> {
-    let mut data = api_data(client, "/api/v1/targets").await?;
+    let mut data = client.get_data("/api/v1/targets", &[]).await?;
     let mut targets: Vec<ActiveTarget> = serde_json::from_value(data["activeTargets"].take())?;
     targets.sort_by(|left, right| left.labels.cmp(&right.labels));
     Ok(targets)
@@ -94,8 +90,8 @@ async fn compare(tricord: &TestClient, prometheus: &TestClient, count: usize) ->
             "Tricord: {actual:#?}\nPrometheus: {expected:#?}"
         );
     }
-    let expected = api_data(prometheus, "/api/v1/alertmanagers").await?;
-    let actual = api_data(tricord, "/api/v1/alertmanagers").await?;
+    let expected = prometheus.get_data("/api/v1/alertmanagers", &[]).await?;
+    let actual = tricord.get_data("/api/v1/alertmanagers", &[]).await?;
     ensure!(actual["activeAlertmanagers"] == expected["activeAlertmanagers"], "{actual} != {expected}");
     Ok(())
 }
@@ -164,7 +160,7 @@ async fn targets_equal_those_of_prometheus_and_survive_an_api_outage() -> Result
     let tricord = server.client();
 
     eventually(TIMEOUT, || compare(&tricord, &prometheus, 18)).await?;
-    let alertmanagers = api_data(&tricord, "/api/v1/alertmanagers").await?;
+    let alertmanagers = tricord.get_data("/api/v1/alertmanagers", &[]).await?;
     let expected = json!([{"url": "http://127.0.0.13:9093/api/v2/alerts"}]);
     ensure!(alertmanagers["activeAlertmanagers"] == expected, "{alertmanagers}");
     let slices = [

@@ -43,12 +43,8 @@ fn scrape_config(address: &str) -> Result<String> {
     Ok(serde_json::to_string_pretty(&config)?)
 }
 
-async fn get_json(client: &TestClient, path: &str, parameters: &[(&str, &str)]) -> Result<Value> {
-    client.get(path, parameters).await?.success()?.json()
-}
-
 async fn active_targets(client: &TestClient) -> Result<Vec<Value>> {
-    let response = get_json(client, "/api/v1/targets", &[]).await?;
+    let response = client.get_json("/api/v1/targets", &[]).await?;
     ensure!(response["warnings"].is_null(), "{response}");
     response["data"]["activeTargets"].as_array().cloned().context("no activeTargets")
 }
@@ -115,7 +111,7 @@ async fn check_api(proxy: &TestClient, scrapers: &[String]) -> Result<()> {
     ensure!(target["scrapeInterval"] == "5s" && target["lastSamplesScraped"] == 1, "{target}");
     ensure!(target["discoveredLabels"]["__metrics_path__"] == "/metrics", "{target}");
 
-    let dropped = get_json(proxy, "/prometheus/api/v1/targets", &[("state", "dropped")]).await?;
+    let dropped = proxy.get_json("/prometheus/api/v1/targets", &[("state", "dropped")]).await?;
     let data = &dropped["data"];
     ensure!(
         data["activeTargets"] == json!([]) && data["droppedTargetCounts"] == json!({"queues": 1}),
@@ -123,9 +119,9 @@ async fn check_api(proxy: &TestClient, scrapers: &[String]) -> Result<()> {
     );
     ensure!(data["droppedTargets"][0]["discoveredLabels"]["queue"] == "0", "{data}");
     ensure!(data["droppedTargets"][1].is_null(), "{data}");
-    let other_pool = get_json(proxy, "/api/v1/targets", &[("scrapePool", "other")]).await?;
+    let other_pool = proxy.get_json("/api/v1/targets", &[("scrapePool", "other")]).await?;
     ensure!(other_pool["data"]["activeTargets"] == json!([]), "{other_pool}");
-    let pools = get_json(proxy, "/api/v1/scrape_pools", &[]).await?;
+    let pools = proxy.get_json("/api/v1/scrape_pools", &[]).await?;
     ensure!(pools["data"] == json!({"scrapePools": ["queues"]}), "{pools}");
     Ok(())
 }
@@ -168,7 +164,7 @@ async fn an_ingester_without_the_secret_key_yields_the_jobs_that_need_it() -> Re
 
     let keyless = &cluster.member("ingester-2")?.http;
     eventually(TIMEOUT, || async {
-        let response = get_json(&proxy, "/api/v1/targets", &[]).await?;
+        let response = proxy.get_json("/api/v1/targets", &[]).await?;
         let targets = response["data"]["activeTargets"].as_array().context("no activeTargets")?;
         ensure!(targets.len() == 2 * JOBS, "{response}");
         ensure!(targets.iter().any(|target| target["scraper"] == keyless.as_str()), "{response}");
@@ -191,7 +187,7 @@ async fn ingesters_share_targets_and_take_over_without_stale_markers() -> Result
     wait_until_shared(&ingesters).await?;
     check_api(&proxy, &addresses).await?;
     for client in [cluster.proxy()?, cluster.ingester()?.with_tenant("other")] {
-        let response = get_json(&client, "/api/v1/targets", &[]).await?;
+        let response = client.get_json("/api/v1/targets", &[]).await?;
         let empty = json!({"activeTargets": [], "droppedTargets": [], "droppedTargetCounts": {}});
         ensure!(response["data"] == empty, "{response}");
     }
@@ -200,7 +196,7 @@ async fn ingesters_share_targets_and_take_over_without_stale_markers() -> Result
     let killed_ms = now_ms();
     cluster.kill("ingester-1").await?;
     // The lease outlives the process by at least three seconds.
-    let partial = get_json(&proxy, "/api/v1/targets", &[("partial_response", "allow")]).await?;
+    let partial = proxy.get_json("/api/v1/targets", &[("partial_response", "allow")]).await?;
     ensure!(partial["warnings"].to_string().contains(&addresses[0]), "{}", partial["warnings"]);
     ensure!(proxy.get("/api/v1/targets", &[]).await?.status == 503);
     check_samples(&proxy, killed_ms, killed_ms + INTERVAL_MS, 1).await?;

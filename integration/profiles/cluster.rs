@@ -67,7 +67,7 @@ impl ProfileFixture {
     async fn write(self, writer: &TestClient, reader: &TestClient) -> Result<()> {
         for round in 0..ROUNDS {
             if round > 0 {
-                run_admin_action(reader, "flush").await?;
+                reader.flush().await?;
             }
             eventually(TIMEOUT, || self.write_round(writer, round)).await?;
         }
@@ -134,10 +134,6 @@ async fn query(
     Ok(response["data"].clone())
 }
 
-async fn run_admin_action(client: &TestClient, action: &str) -> Result<()> {
-    client.post(&format!("/api/v1/admin/{action}"), &[], "").await?.success().map(drop)
-}
-
 async fn start_single_process(shards: u32) -> Result<SingleProcess> {
     SingleProcess::builder(BINARY).flags([FLAGS[1].to_owned(), format!("--shards={shards}")]).start().await
 }
@@ -152,7 +148,7 @@ async fn results_do_not_depend_on_topology_or_storage_state() -> Result<()> {
     single.restart().await?;
     fixture.check_equal(&client, &expected).await.context("after a crash")?;
     for action in ["flush", "merge"] {
-        run_admin_action(&client, action).await?;
+        client.admin(action).await?;
         fixture.check_equal(&client, &expected).await.with_context(|| format!("after {action}"))?;
     }
     single.kill().await?;
@@ -199,7 +195,7 @@ async fn tenants_retention_and_limits_apply() -> Result<()> {
     bank.push_profile(&labels("vault"), &profile(0, 100)).await?;
     ensure!(client.sum_metric("tricord_querier_profiles_total").await? == 3.0);
     ensure!(client.sum_metric("tricord_querier_stored_profiles_total").await? == 3.0);
-    run_admin_action(&client, "flush").await?;
+    client.flush().await?;
     ensure!(client.sum_metric("tricord_querier_class_profiles").await? == 3.0);
 
     let (range, cpu) = ((now_ms - 20 * DAY_MS, now_ms), [("query", TestProfile::CPU)]);

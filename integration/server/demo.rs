@@ -4,7 +4,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use serde_json::{Value, json};
+use serde_json::json;
 use tempfile::TempDir;
 use tricord_runtime::now_ms;
 use tricord_testkit::{
@@ -57,12 +57,8 @@ impl LocalDemo {
     }
 }
 
-async fn get(client: &TestClient, path: &str, parameters: &[(&str, &str)]) -> Result<Value> {
-    Ok(client.get_json(path, parameters).await?["data"].clone())
-}
-
 async fn check_alert(client: &TestClient) -> Result<()> {
-    let alerts = get(client, "/api/v1/alerts", &[]).await?;
+    let alerts = client.get_data("/api/v1/alerts", &[]).await?;
     let mut list = alerts["alerts"].as_array().into_iter().flatten();
     let alert = list.find(|alert| alert["labels"]["service"] == "frontend").context("no frontend alert")?;
     let active_at: jiff::Timestamp = alert["activeAt"].as_str().context("no activeAt")?.parse()?;
@@ -72,14 +68,14 @@ async fn check_alert(client: &TestClient) -> Result<()> {
 }
 
 async fn check_incident(client: &TestClient) -> Result<()> {
-    let incident = &get(client, "/api/v1/incidents", &[]).await?["incidents"][0];
+    let incident = &client.get_data("/api/v1/incidents", &[]).await?["incidents"][0];
     ensure!(incident["status"] == "open" && incident["cause"]["change"]["version"] == "2.4.0", "{incident}");
     ensure!(incident["alerts"][0]["labels"]["alertname"].is_string(), "{incident}");
     Ok(())
 }
 
 async fn check_cause(client: &TestClient) -> Result<()> {
-    let causes = get(client, "/api/v1/causes", &[("service", "frontend")]).await?;
+    let causes = client.get_data("/api/v1/causes", &[("service", "frontend")]).await?;
     let first = &causes["causes"][0];
     ensure!(first["service"] == "payment" && first["change"]["version"] == "2.4.0", "{causes}");
 
@@ -149,12 +145,12 @@ async fn other_scenarios_fire_their_alerts_and_lead_to_their_causes() -> Result<
     {
         let demo = LocalDemo::start(&["--scenario", scenario]).await?;
         let client = TestClient::new(&demo.address);
-        let (alerts, mut names) = (get(&client, "/api/v1/alerts", &[]).await?, Vec::new());
+        let (alerts, mut names) = (client.get_data("/api/v1/alerts", &[]).await?, Vec::new());
         for alert in alerts["alerts"].as_array().context("no alerts")? {
             ensure!(alert["state"] == "firing", "{scenario}: {alert}");
             names.push(alert["labels"]["alertname"].as_str().context("no alert name")?);
             let service = alert["labels"]["service"].as_str().context("no service")?;
-            let causes = get(&client, "/api/v1/causes", &[("service", service)]).await?;
+            let causes = client.get_data("/api/v1/causes", &[("service", service)]).await?;
             ensure!(causes["causes"][0]["service"] == culprit, "{scenario}: {causes}");
             let names_function = causes.to_string().contains("com.shop.payment.TokenVerifier.hashToken");
             ensure!(names_function == (scenario == "cpu-regression"), "{scenario}: {causes}");
@@ -186,10 +182,10 @@ async fn healthy_scenario_on_an_existing_server_has_steady_rates_and_no_cause() 
     let _demo = start_demo(server.dir(), &flags, &url).await?;
     let client = server.client().with_tenant("demo");
 
-    assert_eq!(get(&client, "/api/v1/alerts", &[]).await?["alerts"], json!([]));
-    assert_eq!(get(&client, "/api/v1/incidents", &[]).await?["incidents"], json!([]));
+    assert_eq!(client.get_data("/api/v1/alerts", &[]).await?["alerts"], json!([]));
+    assert_eq!(client.get_data("/api/v1/incidents", &[]).await?["incidents"], json!([]));
     assert_eq!(client.value("count(service:requests:rate5m offset 30m)", None).await?, 11.0);
-    let causes = get(&client, "/api/v1/causes", &[("service", "frontend")]).await?;
+    let causes = client.get_data("/api/v1/causes", &[("service", "frontend")]).await?;
     ensure!(causes["verdict"] == "inconclusive", "{causes}");
 
     wait_for_span_metrics(&client).await?;

@@ -253,7 +253,7 @@ async fn shorter_retention_can_be_undone_and_tables_without_rules_expire() -> Re
     clock.set_offset(0)?;
     set_retention("1h")?;
     tricord.restart().await?;
-    client.post("/api/v1/admin/confirm_expiry", &[], "").await?.success()?;
+    client.admin("confirm_expiry").await?;
     tricord.wait_for_log(TIMEOUT * 2, "keeping expired results").await?;
     assert_ne!(query_rows(&client, query).await?, oldest);
     eventually(TIMEOUT, || async {

@@ -28,10 +28,6 @@ async fn delete(client: &TestClient, log_query: &str, selector: &str) -> Result<
     client.post_form("/api/v1/admin/tsdb/delete_series", &[("match[]", selector)]).await?.success().map(drop)
 }
 
-async fn run_admin(client: &TestClient, action: &str) -> Result<()> {
-    client.post(&format!("/api/v1/admin/{action}"), &[], "").await?.success().map(drop)
-}
-
 /// Checks counts and rows. `digits` has the last digit of each remaining line of a stream, and `jobs` has the
 /// remaining series.
 async fn check(client: &TestClient, digits: &[&str], jobs: &[&str]) -> Result<()> {
@@ -67,7 +63,7 @@ async fn deleted_data_and_duplicate_spans_stay_hidden() -> Result<()> {
 
     delete(&client, r#"{service_name="shop"} |= "2""#, r#"orders{job="a"}"#).await?;
     check(&client, &["0", "1", "3", "4"], &["b", "c"]).await.context("in memory")?;
-    run_admin(&client, "flush").await?;
+    client.flush().await?;
     check(&client, &["0", "1", "3", "4"], &["b", "c"]).await.context("after the first flush")?;
 
     // These deletes leave tombstones, and the first copy of the trace is on disk.
@@ -75,11 +71,11 @@ async fn deleted_data_and_duplicate_spans_stay_hidden() -> Result<()> {
     write_trace(&client, start_ms).await?;
     check(&client, &["0", "1", "4"], &["c"]).await.context("with tombstones")?;
     for action in ["flush", "merge"] {
-        run_admin(&client, action).await?;
+        client.admin(action).await?;
         check(&client, &["0", "1", "4"], &["c"]).await.with_context(|| format!("after {action}"))?;
     }
     // Compaction skips shards that have only one generation, so their tombstones remain until cleanup.
-    run_admin(&client, "tsdb/clean_tombstones").await?;
+    client.admin("tsdb/clean_tombstones").await?;
     check(&client, &["0", "1", "4"], &["c"]).await.context("after cleanup")
 }
 
@@ -114,7 +110,7 @@ async fn members_of_json_lines_equal_those_of_the_whole_line() -> Result<()> {
         let expected = query_rows(&client, &query("trim(line)")).await?;
         ensure!(expected.as_array().context("no rows")?.len() == 41, "{expected}");
         assert_eq!(query_rows(&client, &query("line")).await?, expected);
-        run_admin(&client, "flush").await?;
+        client.flush().await?;
     }
     Ok(())
 }

@@ -70,7 +70,7 @@ async fn deletes_apply_to_snapshots_and_report_when_nothing_matches() -> Result<
         }
     }
 
-    client.post("/api/v1/admin/tsdb/clean_tombstones", &[], "").await?.success()?;
+    client.admin("tsdb/clean_tombstones").await?;
     server.kill().await?;
     server.restart().await?;
     assert_eq!(read_lines(&client, "scene").await?, ["paid"]);

@@ -70,7 +70,7 @@ async fn shorter_retention_hides_data_until_it_is_confirmed() -> Result<()> {
     ensure!(count_samples(&client).await? == 1.0, "the old sample is not hidden");
     ensure!(client.sum_metric(STORED_SAMPLES).await? == 2.0, "the old sample was deleted");
 
-    client.post("/api/v1/admin/confirm_expiry", &[], "").await?.success()?;
+    client.admin("confirm_expiry").await?;
     wait_for_metric(&client, STORED_SAMPLES, 1.0).await?;
     ensure!(server.log().contains("tricord cluster confirm-expiry"), "{}", server.log());
     Ok(())

@@ -181,7 +181,7 @@ async fn log_retention_rules_hide_and_delete_expired_records() -> Result<()> {
     ensure!(log_ages(&client).await? == remaining, "{}", log_ages(&client).await?);
     client.flush().await?;
     ensure!(log_ages(&client).await? == remaining, "{}", log_ages(&client).await?);
-    client.post("/api/v1/admin/tsdb/clean_tombstones", &[], "").await?.success()?;
+    client.admin("tsdb/clean_tombstones").await?;
     ensure!(log_ages(&client).await? == remaining, "{}", log_ages(&client).await?);
     ensure!(
         client.sum_metric("tricord_querier_class_log_records").await? == 7.0,

@@ -78,7 +78,7 @@ async fn repeated_request_restores_only_the_deleted_lines() -> Result<()> {
         assert_eq!(read_lines(&client, "").await?, ["other card", "paid"]);
 
         if cleans {
-            client.post("/api/v1/admin/tsdb/clean_tombstones", &[], "").await?.success()?;
+            client.admin("tsdb/clean_tombstones").await?;
         }
         if restarts {
             server.kill().await?;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use serde_json::{Value, json};
+use serde_json::json;
 use tricord_testkit::{ClusterTopology, LocalCluster, TestClient, eventually};
 
 use crate::BINARY;
@@ -11,10 +11,6 @@ use crate::faults::run_tricord;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const USAGE_PATH: &str = "/api/v1/status/usage";
-
-async fn get_data(client: &TestClient, path: &str) -> Result<Value> {
-    Ok(client.get_json(path, &[]).await?["data"].take())
-}
 
 #[tokio::test(flavor = "multi_thread")]
 async fn reports_usage_limits_and_rejections_of_all_ingesters() -> Result<()> {
@@ -36,7 +32,7 @@ async fn reports_usage_limits_and_rejections_of_all_ingesters() -> Result<()> {
     let proxy = cluster.proxy()?;
     let shop = proxy.clone().with_tenant("shop");
     let usage = eventually(TIMEOUT, async || {
-        let usage = get_data(&shop, USAGE_PATH).await?;
+        let usage = shop.get_data(USAGE_PATH, &[]).await?;
         ensure!(usage["series"] == 1 && usage["rejected"][0]["items"] == 2, "{usage}");
         ensure!(usage["limits"]["max_series"] == 500, "{usage}");
         Ok(usage)
@@ -49,14 +45,14 @@ async fn reports_usage_limits_and_rejections_of_all_ingesters() -> Result<()> {
     ensure!(rejected["reason"] == "labels" && rejected["samples"] == 2, "{rejected}");
     ensure!(rejected["message"].to_string().contains("max_labels"), "{rejected}");
 
-    let other = get_data(&proxy.clone().with_tenant("other"), USAGE_PATH).await?;
+    let other = proxy.clone().with_tenant("other").get_data(USAGE_PATH, &[]).await?;
     ensure!(other["series"] == 0 && other["rejected"] == json!([]), "{other}");
     ensure!(other["limits"]["max_labels"] == 256 && other["limits"]["max_series"] == 0, "{other}");
     let several = proxy.clone().with_tenant("shop|other").get(USAGE_PATH, &[]).await?;
     ensure!(several.status == 400, "{}", several.text());
 
     eventually(TIMEOUT, async || {
-        let all = get_data(&proxy, "/api/v1/admin/usage").await?;
+        let all = proxy.get_data("/api/v1/admin/usage", &[]).await?;
         let tenants = all["tenants"].as_array().context("no tenants")?;
         for (name, series) in [("shop", 1), ("idle", 0)] {
             ensure!(

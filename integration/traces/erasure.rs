@@ -98,7 +98,7 @@ impl Fixture {
             write(writer, KEPT, tier * 1000..tier * 1000 + KEPT_TRACES, start_s).await?;
             if tier == 2 {
                 eventually(TIMEOUT, || async {
-                    reader.post("/api/v1/admin/merge", &[], "").await?.success()?;
+                    reader.admin("merge").await?;
                     ensure!(!find_files(cold_dir, ERASED).is_empty(), "no cold object has the marker");
                     Ok(())
                 })
@@ -157,7 +157,7 @@ async fn erasure_status(client: &TestClient) -> Result<Value> {
 /// Waits until the erasure is reported as complete. No file may have the marker from then on.
 async fn check_bytes_disappear(client: &TestClient, dirs: &[PathBuf]) -> Result<()> {
     eventually(TIMEOUT, || async {
-        client.post("/api/v1/admin/tsdb/clean_tombstones", &[], "").await?.success()?;
+        client.admin("tsdb/clean_tombstones").await?;
         let status = erasure_status(client).await?;
         ensure!(status["complete"] == true, "{status}");
         Ok(())

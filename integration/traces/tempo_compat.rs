@@ -146,7 +146,7 @@ fn check_differences(found: &BTreeSet<String>) -> Result<()> {
 async fn matches_recorded_tempo_responses() -> Result<()> {
     let mut tricord = SingleProcess::builder(BINARY).flags(["--proxy-enable-admin-api=true"]).start().await?;
     check_differences(&run_cases(tricord.http(), Some(tricord.otlp_http()))?)?;
-    tricord.client().post("/api/v1/admin/merge", &[], "").await?.success()?;
+    tricord.client().admin("merge").await?;
     check_differences(&run_cases(tricord.http(), None)?)?;
     tricord.terminate().await?;
     tricord.restart().await?;

@@ -152,7 +152,7 @@ async fn write_pods(writer: &TestClient, admin: &TestClient) -> Result<()> {
 
         writer.remote_write_v2(&series).await?;
         if workload == WORKLOADS / 2 {
-            admin.post("/api/v1/admin/merge", &[], "").await?.success()?;
+            admin.admin("merge").await?;
         }
     }
     Ok(())

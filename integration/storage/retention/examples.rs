@@ -137,7 +137,7 @@ async fn examples_of_the_manual_remove_only_certain_matches() -> Result<()> {
 
 async fn clean_up(client: &TestClient) -> Result<()> {
     client.flush().await?;
-    client.post("/api/v1/admin/tsdb/clean_tombstones", &[], "").await?.success().map(drop)
+    client.admin("tsdb/clean_tombstones").await
 }
 
 async fn check_log_rules(client: &TestClient, shop: &TestClient, bank: &TestClient) -> Result<()> {

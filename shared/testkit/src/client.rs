@@ -191,6 +191,14 @@ impl TestClient {
         self.get(path, parameters).await?.success()?.json()
     }
 
+    /// Like [`TestClient::get_json`], but returns the `data` field of the response.
+    ///
+    /// # Errors
+    /// Same as [`TestClient::get_json`].
+    pub async fn get_data(&self, path: &str, parameters: &[(&str, &str)]) -> Result<Value> {
+        Ok(self.get_json(path, parameters).await?["data"].take())
+    }
+
     /// Sends a form-encoded POST request, as Grafana does for queries.
     ///
     /// # Errors
@@ -245,12 +253,20 @@ impl TestClient {
         self.get("/health/ready", &[]).await?.success().map(|_| ())
     }
 
+    /// Runs an action of the admin API that has no parameters, such as `merge` or `tsdb/clean_tombstones`.
+    ///
+    /// # Errors
+    /// Fails on a transport error or an HTTP error status.
+    pub async fn admin(&self, action: &str) -> Result<()> {
+        self.post(&format!("/api/v1/admin/{action}"), &[], "").await?.success().map(|_| ())
+    }
+
     /// Flushes the data in memory to disk.
     ///
     /// # Errors
     /// Fails on a transport error or an HTTP error status.
     pub async fn flush(&self) -> Result<()> {
-        self.post("/api/v1/admin/flush", &[], "").await?.success().map(|_| ())
+        self.admin("flush").await
     }
 
     /// Posts a JSON write request and waits for the acknowledgement.
