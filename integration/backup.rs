@@ -40,25 +40,26 @@ async fn run(mut command: Command) -> Result<Output> {
     Ok(tokio::task::spawn_blocking(move || command.output()).await??)
 }
 
-pub(crate) async fn backup(metadata: &str, dir: &Path, flags: &[&str]) -> Result<String> {
-    let output = run(cluster_command("backup", metadata, "--into", dir, flags)).await?;
+/// Runs a command that must succeed, and returns its stdout and stderr.
+async fn run_ok(command: Command) -> Result<String> {
+    let output = run(command).await?;
     ensure!(output.status.success(), "{}", output_text(&output));
     Ok(output_text(&output))
 }
 
+pub(crate) async fn backup(metadata: &str, dir: &Path, flags: &[&str]) -> Result<String> {
+    run_ok(cluster_command("backup", metadata, "--into", dir, flags)).await
+}
+
 pub(crate) async fn restore(metadata: &str, dir: &Path) -> Result<String> {
-    let output = run(cluster_command("restore", metadata, "--from", dir, &[])).await?;
-    ensure!(output.status.success(), "{}", output_text(&output));
-    Ok(output_text(&output))
+    run_ok(cluster_command("restore", metadata, "--from", dir, &[])).await
 }
 
 /// Runs `tricord tenant` and returns its output.
 async fn run_tenant_command(cluster: &LocalCluster, arguments: &[&str]) -> Result<String> {
     let mut command = Command::new(BINARY);
     command.arg("tenant").args(arguments).arg(format!("--metadata={}", cluster.metadata_addresses()));
-    let output = run(command).await?;
-    ensure!(output.status.success(), "{}", output_text(&output));
-    Ok(output_text(&output))
+    run_ok(command).await
 }
 
 /// Runs a restore that must fail, and returns its output.

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use anyhow::{Context, Result, ensure};
+use tricord_testkit::output_text;
 
 pub(crate) fn client_file(name: &str) -> PathBuf {
     let workspace = std::env::var("CARGO_MANIFEST_DIR").expect("Cargo sets CARGO_MANIFEST_DIR");
@@ -35,6 +36,6 @@ pub(crate) fn python_script(environment: &str, name: &str) -> Result<Command> {
 pub(crate) fn run(command: &mut Command) -> Result<String> {
     let output =
         command.output().with_context(|| format!("cannot run {command:?}; `make test-all` installs it"))?;
-    ensure!(output.status.success(), "{command:?} failed: {}", String::from_utf8_lossy(&output.stderr));
+    ensure!(output.status.success(), "{command:?} failed: {}", output_text(&output));
     Ok(String::from_utf8(output.stdout)?)
 }

@@ -9,6 +9,7 @@ use tokio::net::TcpStream;
 use tricord_testkit::{SingleProcess, eventually};
 
 use crate::BINARY;
+use crate::faults::run_tricord;
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -37,9 +38,7 @@ async fn accepts_common_base_url_variants() -> Result<()> {
         let response = response.success().with_context(|| base.to_owned())?.json()?;
         ensure!(response["data"]["result"][0]["value"][1] == "1", "{base}: {response}");
         let url = format!("{}{base}", tricord.http());
-        let output =
-            tokio::process::Command::new(BINARY).args(["query", "--url", &url, "up"]).output().await?;
-        ensure!(output.status.success(), "{url}: {}", String::from_utf8_lossy(&output.stderr));
+        run_tricord(&["query", "--url", &url, "up"]).await.context(url)?;
     }
     for (base, path) in [("/tempo/", "/api/echo"), ("/tempo/api", "/api/echo"), ("/jaeger/", "/api/services")]
     {

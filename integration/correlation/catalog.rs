@@ -10,6 +10,7 @@ use tricord_testkit::{
 };
 
 use crate::BINARY;
+use crate::faults::run_tricord;
 use crate::faults::oracle::now_ms;
 
 const GRAPH_TIMEOUT: Duration = Duration::from_secs(60);
@@ -256,12 +257,8 @@ async fn bad_parameters_get_clear_errors() -> Result<()> {
 async fn services_command_prints_a_table_or_json() -> Result<()> {
     let server = SingleProcess::start(BINARY).await?;
     write_shop(&server.client(), data_time_s()).await?;
-    let run = async |flags: &[&str]| -> Result<String> {
-        let mut command = tokio::process::Command::new(BINARY);
-        let output = command.args(["services", "--url", server.http()]).args(flags).output().await?;
-        ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-        Ok(String::from_utf8(output.stdout)?)
-    };
+    let command = ["services", "--url", server.http()];
+    let run = async |flags: &[&str]| run_tricord(&[&command[..], flags].concat()).await;
     let table = run(&["cart", "--environment", "prod"]).await?;
     let mut row: Vec<&str> = table.lines().nth(1).context("no row")?.split_whitespace().take(8).collect();
     // The rate falls as the data ages.

@@ -1,13 +1,13 @@
 //! The tag table API, and the durability of the archives that store the tables.
 
-use std::path::Path;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use serde_json::{Value, json};
-use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess, TestClient, eventually, rpc_tls_flag};
+use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess, TestClient, eventually};
 
 use crate::BINARY;
+use crate::backup::{backup, restore};
 
 const TIMEOUT: Duration = Duration::from_secs(60);
 const OWNERS: &str = "/api/v1/tags/owners";
@@ -39,15 +39,6 @@ async fn check_owners(client: &TestClient) -> Result<()> {
 
 async fn list_tables(client: &TestClient) -> Result<Value> {
     Ok(client.get_json("/api/v1/tags", &[]).await?["data"].clone())
-}
-
-/// Runs `tricord cluster backup` or `restore`.
-async fn run_cluster_command(arguments: [&str; 2], dir: &Path, metadata: &str) -> Result<()> {
-    let mut command = tokio::process::Command::new(BINARY);
-    command.arg("cluster").args(arguments).arg(dir).arg(format!("--metadata={metadata}"));
-    let output = command.args(rpc_tls_flag(&[metadata])).output().await?;
-    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    Ok(())
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -148,11 +139,11 @@ async fn backup_restores_flushed_and_unflushed_tables() -> Result<()> {
     put(&original.client(), OWNERS, SPREADSHEET).await?;
     original.client().flush().await?;
     put(&original.client().with_tenant("other"), OWNERS, EXPORTED).await?;
-    run_cluster_command(["backup", "--into"], &location, original.rpc()).await?;
+    backup(original.rpc(), &location, &[]).await?;
 
     for shards in ["--shards=64", "--shards=5"] {
         let restored = SingleProcess::builder(BINARY).flags([shards]).start().await?;
-        run_cluster_command(["restore", "--from"], &location, restored.rpc()).await?;
+        restore(restored.rpc(), &location).await?;
         for client in [restored.client(), restored.client().with_tenant("other")] {
             eventually(TIMEOUT, || check_owners(&client)).await?;
         }

@@ -7,11 +7,11 @@ use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
-use anyhow::{Context, Result, bail, ensure};
+use anyhow::{Context, Result, ensure};
 use tempfile::TempDir;
 use tricord_testkit::{TestClient, TestProcess, eventually};
 
-use super::{BINARY, QUICK_RECOVERY_FLAGS, TIMEOUT};
+use super::{BINARY, QUICK_RECOVERY_FLAGS, TIMEOUT, run_tricord};
 
 /// An unused MAC address. Packets that are sent to it are dropped silently.
 const BLACKHOLE_MAC: &str = "02:00:00:00:00:99";
@@ -121,14 +121,7 @@ impl NamespacedCluster {
 
     async fn bootstrap(&self, members: &str) -> Result<()> {
         let args = ["cluster", "init", "--if-absent", "--metadata", members, "--shards", "16"];
-        eventually(TIMEOUT, || async move {
-            let output = tokio::process::Command::new(BINARY).args(args).output().await?;
-            if !output.status.success() {
-                bail!("{}", String::from_utf8_lossy(&output.stderr));
-            }
-            Ok(())
-        })
-        .await
+        eventually(TIMEOUT, || async move { run_tricord(&args).await.map(drop) }).await
     }
 
     pub(crate) fn client(&self, name: &str) -> Result<TestClient> {

@@ -1,25 +1,18 @@
 //! Imports Prometheus blocks with Debian's `vmctl`.
 
 use std::fmt::Write;
-use std::process::{Command, Stdio};
+use std::process::Command;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use anyhow::{Context, Result, ensure};
+use anyhow::{Result, ensure};
 use tempfile::TempDir;
 use tricord_testkit::SingleProcess;
 
 use crate::BINARY;
+use crate::client_scripts::run;
 
 /// Five hours of samples, which span several blocks and windows.
 const MINUTES: u64 = 300;
-
-fn run(command: &mut Command) -> Result<()> {
-    let output = command.stdin(Stdio::null()).output();
-    let output = output.with_context(|| format!("cannot run {command:?}; `make test-all` installs it"))?;
-    let printed = [output.stdout, output.stderr].concat();
-    ensure!(output.status.success(), "{command:?}: {}", String::from_utf8_lossy(&printed));
-    Ok(())
-}
 
 #[tokio::test]
 #[ignore = "needs Prometheus and vmctl"]

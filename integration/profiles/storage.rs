@@ -1,6 +1,5 @@
 //! Tests that profiles reach the disk, where `tricord check` verifies them.
 
-use std::process::Command;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use anyhow::{Result, ensure};
@@ -8,6 +7,7 @@ use tricord_model::time_units::HOUR_MS;
 use tricord_testkit::{SingleProcess, TestProfile};
 
 use crate::BINARY;
+use crate::faults::run_tricord;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn check_verifies_flushed_profiles() -> Result<()> {
@@ -23,8 +23,7 @@ async fn check_verifies_flushed_profiles() -> Result<()> {
     }
     ensure!(tricord.terminate().await?.success(), "{}", tricord.log());
 
-    let output = Command::new(BINARY).arg("check").arg(tricord.data_dir()).output()?;
-    let text = String::from_utf8_lossy(&output.stdout);
-    ensure!(output.status.success() && text.contains("and 3 profiles"), "{text}");
+    let text = run_tricord(&["check", &tricord.data_dir().to_string_lossy()]).await?;
+    ensure!(text.contains("and 3 profiles"), "{text}");
     Ok(())
 }

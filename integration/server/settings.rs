@@ -2,11 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
-use std::process::{Command, Output};
 
 use serde_json::Value;
 
-use crate::BINARY;
+use super::startup::run_tricord;
 
 /// Every setting with a value other than its default, as `tricord config` prints it.
 const ALL_SETTINGS: &str = include_str!("settings.yaml");
@@ -38,14 +37,6 @@ const RELEASED_COMMANDS: [&str; 20] = [
     "cluster replace 1 a:1 --config=x --metadata=a:1 --timeout=5s",
     "cluster drain 1 --config=x --metadata=a:1 --undo --no-wait --wait=5s --allow-fewer-copies --timeout=5s",
 ];
-
-fn run_tricord(args: &[String], variables: &[(String, String)]) -> Output {
-    let mut command = Command::new(BINARY);
-    for (variable, _) in std::env::vars().filter(|(variable, _)| variable.starts_with("TRICORD_")) {
-        command.env_remove(variable);
-    }
-    command.args(args).envs(variables.iter().cloned()).output().expect("tricord starts")
-}
 
 fn print_config(args: &[String], variables: &[(String, String)]) -> String {
     let output = run_tricord(&[&["config".to_owned()][..], args].concat(), variables);

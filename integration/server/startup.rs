@@ -1,6 +1,7 @@
 //! Tests of startup: the precedence of the file, environment variables and flags, and actionable error
 //! messages.
 
+use std::ffi::OsStr;
 use std::path::Path;
 use std::process::{Command, Output};
 use std::time::Duration;
@@ -15,12 +16,13 @@ use crate::faults::small_disk::SmallDisk;
 const TIMEOUT: Duration = Duration::from_secs(60);
 const IS_DEVELOPMENT_BUILD: bool = cfg!(debug_assertions) && crate::PACKAGED_BINARY.is_none();
 
-fn run_tricord(args: &[&str], variables: &[(&str, &str)]) -> Output {
+pub(super) fn run_tricord<S: AsRef<OsStr>>(args: &[S], variables: &[(S, S)]) -> Output {
     let mut command = Command::new(BINARY);
     for (variable, _) in std::env::vars().filter(|(variable, _)| variable.starts_with("TRICORD_")) {
         command.env_remove(variable);
     }
-    command.args(args).envs(variables.iter().copied()).output().expect("tricord starts")
+    command.envs(variables.iter().map(|(name, value)| (name.as_ref(), value.as_ref())));
+    command.args(args).output().expect("tricord starts")
 }
 
 fn text(bytes: &[u8]) -> String {

@@ -9,6 +9,7 @@ use serde_json::{Value, json};
 use tricord_testkit::{SingleProcess, SpanKind, TestClient, TestSpan, now_ns};
 
 use crate::BINARY;
+use crate::faults::run_tricord;
 
 pub(crate) const TRACE_ID: &str = "5b8efff798038103d269b633813fc60c";
 /// The attribute key that the OpenTelemetry Collector derives from a pod label.
@@ -107,10 +108,7 @@ async fn analysis_reports_lost_spans_and_critical_path() -> Result<()> {
 
 /// Runs `tricord query`, which must succeed, and returns its output.
 async fn run_query_command(tricord: &SingleProcess, arguments: &[&str]) -> Result<String> {
-    let mut command = tokio::process::Command::new(BINARY);
-    let output = command.args(["query", "--url", tricord.http()]).args(arguments).output().await?;
-    ensure!(output.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&output.stderr));
-    Ok(String::from_utf8(output.stdout)?)
+    run_tricord(&[&["query", "--url", tricord.http()][..], arguments].concat()).await
 }
 
 #[tokio::test(flavor = "multi_thread")]

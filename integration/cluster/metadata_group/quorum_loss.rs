@@ -1,10 +1,8 @@
 //! Permanent loss of the metadata quorum: backing up directly from the data nodes, rebuilding the group from
 //! their state, and fencing the old group if it returns.
 
-use std::path::Path;
-
 use anyhow::{Context, Result, ensure};
-use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess, TestClient, eventually, output_text};
+use tricord_testkit::{ClusterTopology, LocalCluster, SingleProcess, TestClient, eventually};
 
 use super::{BINARY, TIMEOUT, expect_failure, expect_success};
 use crate::faults::oracle::{AckLog, OracleWriter, check_readable, now_ms, write_probe};
@@ -197,8 +195,7 @@ async fn recovery_replaces_the_cluster_that_members_created_on_empty_disks() -> 
 
 /// Restores a backup into a single process, and checks that it contains all writes in `ack_log`.
 async fn check_backup_restores(from: &str, ack_log: &AckLog) -> Result<()> {
-    let checked = std::process::Command::new(BINARY).arg("check").arg(Path::new(from)).output()?;
-    ensure!(checked.status.success(), "{}", output_text(&checked));
+    run_tricord(&["check", from]).await?;
     let single = SingleProcess::builder(BINARY).flags(["--shards=16"]).start().await?;
     expect_success(&["restore", "--from", from, "--metadata", single.rpc()]).await?;
     ack_log.check_stored_when_leased(&single.client()).await

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::process::Command;
 
-use anyhow::{Context, Result, ensure};
+use anyhow::Result;
 use serde_json::Value;
-use tokio::process::Command;
 use tricord_ingester::Error;
 use tricord_ingester::decode::profiles::{CollectedProfiles, ProfileLimits, ProfileUpload, jfr};
 use tricord_model::Labels;
@@ -13,6 +13,7 @@ use tricord_testkit::SingleProcess;
 use tricord_testkit::jfr::{TestRecording, encode_labels};
 
 use super::{BINARY, CPU, format_rows, query_stacks};
+use crate::client_scripts::run;
 
 const WALL: &str = "wall:wall:nanoseconds:wall:nanoseconds";
 const EXECUTION: &str = "jdk.ExecutionSample";
@@ -160,12 +161,6 @@ fn oversized_recordings_are_rejected() {
     check_error(&many_constants.encode(), None, "4096 table entries");
 }
 
-async fn run(command: &mut Command) -> Result<Vec<u8>> {
-    let output = command.output().await.context("cannot run the JDK (`make test-all` installs it)")?;
-    ensure!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-    Ok(output.stdout)
-}
-
 /// Sums `value` by stack for the events of one type in the output of `jfr print --json`.
 fn sum_by_stack(printed: &Value, event_type: &str, value: u64) -> BTreeMap<String, u64> {
     let mut stacks = BTreeMap::<String, u64>::new();
@@ -194,10 +189,10 @@ async fn jdk_recording_has_the_stacks_that_jfr_print_shows() -> Result<()> {
     let tricord = SingleProcess::start(BINARY).await?;
     let (client, file) = (tricord.client(), tricord.dir().join("recording.jfr"));
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("integration/clients/RecordJfr.java");
-    run(Command::new("java").arg("-XX:TieredStopAtLevel=1").arg(source).arg(&file)).await?;
+    run(Command::new("java").arg("-XX:TieredStopAtLevel=1").arg(source).arg(&file))?;
     let events = "jdk.ExecutionSample,jdk.JavaMonitorEnter";
     let arguments = ["print", "--json", "--stack-depth", "64", "--events", events];
-    let printed: Value = serde_json::from_slice(&run(Command::new("jfr").args(arguments).arg(&file)).await?)?;
+    let printed: Value = serde_json::from_str(&run(Command::new("jfr").args(arguments).arg(&file))?)?;
 
     let path =
         format!("/ingest?name=java&format=jfr&sampleRate=7&from={}", tricord_runtime::now_ms() / 1000 - 60);
