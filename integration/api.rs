@@ -10,5 +10,5 @@ mod malformed_requests;
 mod openapi;
 pub(crate) mod otel_sdk;
 mod query_validation;
-mod requests;
+pub(crate) mod requests;
 mod wrong_endpoint;

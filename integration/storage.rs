@@ -1,6 +1,6 @@
 //! Tests of stored data: deletes, retention, corruption and the formats of released versions.
 
-mod check;
+pub(crate) mod check;
 mod delete_selection;
 mod deletes;
 pub(crate) mod expiry;

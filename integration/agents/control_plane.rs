@@ -1,7 +1,6 @@
 //! Agent policies with real OpAMP clients and Jaeger's remote sampler.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::Write;
 use std::process::Stdio;
 
 use anyhow::{Context, Result, ensure};
@@ -14,7 +13,7 @@ use tokio::sync::Mutex;
 use tokio_tungstenite::tungstenite::Message;
 use tricord_model::protobuf::{self, put};
 use tricord_testkit::{
-    ClusterTopology, LocalCluster, SingleProcess, SpanKind, TestClient, TestSpan, eventually, now_ns,
+    ClusterTopology, LocalCluster, SingleProcess, SpanKind, TestClient, TestSpan, eventually, gzip, now_ns,
 };
 
 use super::fixture::{BINARY, TIMEOUT, call_grpc};
@@ -453,9 +452,7 @@ async fn polling_requests_missing_state_and_rejects_bad_messages() -> Result<()>
     let server = SingleProcess::start(BINARY).await?;
     let client = server.client();
     let post_gzip = async |message: Vec<u8>| {
-        let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
-        encoder.write_all(&message).unwrap();
-        client.post("/v1/opamp", &[PROTOBUF, ("Content-Encoding", "gzip")], encoder.finish().unwrap()).await
+        client.post("/v1/opamp", &[PROTOBUF, ("Content-Encoding", "gzip")], gzip(&message).unwrap()).await
     };
     for (sequence, flags) in [(9, 1), (0, 0), (1, 0), (3, 1), (4, 0)] {
         let response = post_gzip(agent_message(sequence)).await?.success()?;

@@ -14,7 +14,7 @@ use crate::faults::run_tricord;
 const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Sends a request line without escaping it, which client libraries do not allow.
-async fn send_raw_request(address: &str, line: &str) -> Result<String> {
+pub(crate) async fn send_raw_request(address: &str, line: &str) -> Result<String> {
     let mut stream = TcpStream::connect(address).await?;
     let head = format!("{line} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
     stream.write_all(head.as_bytes()).await?;

@@ -1,18 +1,15 @@
 //! The Pushgateway's API and heartbeats, on a cluster with two ingesters.
 
-use std::io::Write;
 use std::time::Duration;
 
 use anyhow::{Context, Result, ensure};
-use flate2::Compression;
-use flate2::write::GzEncoder;
 use futures::future::try_join_all;
 use serde_json::{Value, json};
 use tricord_metadata_client::namespaces::PUSHED_GROUPS;
 use tricord_metadata_client::{ClusterHandle, RecordChange};
 use tricord_model::Tenant;
 use tricord_runtime::now_ms;
-use tricord_testkit::{ClusterTopology, LocalCluster, RawMessage, TestClient, eventually, items};
+use tricord_testkit::{ClusterTopology, LocalCluster, RawMessage, TestClient, eventually, gzip, items};
 
 use crate::BINARY;
 
@@ -97,9 +94,7 @@ async fn check_encodings(ingester: &TestClient, proxy: &TestClient) -> Result<()
     let headers = [("content-type", content_type), ("content-encoding", "snappy")];
     ingester.post(GROUP, &headers, snap::raw::Encoder::new().compress_vec(&delimited)?).await?.success()?;
 
-    let mut gzip = GzEncoder::new(Vec::new(), Compression::fast());
-    gzip.write_all(b"size 3\n")?;
-    ingester.post(GROUP, &[("content-encoding", "gzip")], gzip.finish()?).await?.success()?;
+    ingester.post(GROUP, &[("content-encoding", "gzip")], gzip(b"size 3\n")?).await?.success()?;
 
     check_values(proxy, ALL_VALUES, &["2.5", "3"]).await
 }

@@ -15,7 +15,7 @@ use tricord_model::STALE_NAN;
 use tricord_model::time_units::HOUR_MS;
 use tricord_testkit::prompb::{Histogram, Label, Sample, Span, TimeSeries, write_request_body};
 use tricord_testkit::remote_read::{ReadQuery, ReadSeries, SAMPLES, decode_samples, remote_read_body};
-use tricord_testkit::{START_TIMEOUT, SingleProcess, TestClient, TestProcess, eventually, free_ports};
+use tricord_testkit::{START_TIMEOUT, SingleProcess, TestClient, TestProcess, eventually, free_ports, gzip};
 
 use crate::BINARY;
 use crate::faults::oracle::now_ms;
@@ -348,9 +348,7 @@ async fn imports_victoriametrics_exports() -> Result<()> {
         Ok(export.body)
     })
     .await?;
-    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
-    encoder.write_all(&export)?;
-    std::fs::write(dir.join("export.gz"), encoder.finish()?)?;
+    std::fs::write(dir.join("export.gz"), gzip(&export)?)?;
     std::fs::write(dir.join("truncated.jsonl"), &export[..export.len() - 10])?;
 
     let bits: Vec<(i64, u64)> = samples.iter().map(|(t_ms, value)| (*t_ms, value.to_bits())).collect();

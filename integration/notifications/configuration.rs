@@ -10,6 +10,7 @@ use tricord_testkit::free_ports;
 use super::TIMEOUT;
 use super::amtool::amtool;
 use super::fixture::{NotificationFixture, PAGING_CONFIG, api_clients, sent_to};
+use crate::storage::check::read_all_files;
 
 const RELOAD_METRIC: &str = "tricord_notifications_config_last_reload_successful";
 
@@ -121,18 +122,7 @@ const DESTINATION_COUNT: usize = 9;
 
 /// Returns whether a file below `dir` contains `text`.
 fn is_stored(dir: &Path, text: &str) -> Result<bool> {
-    for entry in std::fs::read_dir(dir)? {
-        let path = entry?.path();
-        let is_found = if path.is_dir() {
-            is_stored(&path, text)?
-        } else {
-            String::from_utf8_lossy(&std::fs::read(&path)?).contains(text)
-        };
-        if is_found {
-            return Ok(true);
-        }
-    }
-    Ok(false)
+    Ok(read_all_files(dir)?.values().any(|bytes| String::from_utf8_lossy(bytes).contains(text)))
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -1,17 +1,16 @@
 //! Tests of the profile query APIs: Tricord's own, and Pyroscope's with the requests that Grafana and
 //! Profiles Drilldown send.
 
-use std::io::{Read, Write};
+use std::io::Read;
 use std::time::Duration;
 
 use anyhow::{Result, ensure};
 use flate2::read::GzDecoder;
-use flate2::write::GzEncoder;
 use serde_json::{Value, json};
 use tricord_model::protobuf::{self, put};
 use tricord_testkit::{
     ClusterTopology, HttpResponse, LocalCluster, SingleProcess, TestClient, TestProfile, TestSpan,
-    eventually, resource_spans,
+    eventually, gzip, resource_spans,
 };
 
 use crate::BINARY;
@@ -212,10 +211,8 @@ async fn check_protobuf(fixture: &ApiFixture) -> Result<()> {
     put::bytes(8, TRACE_ID.as_bytes(), &mut request);
     assert_eq!(sample_values(&fixture.call_proto("SelectMergeProfile", request).await?), [40]);
 
-    let mut encoder = GzEncoder::new(Vec::new(), flate2::Compression::fast());
-    encoder.write_all(&fixture.proto_request(3))?;
     let headers = [PROTO, ("Content-Encoding", "gzip")];
-    let response = fixture.call("SelectMergeProfile", &headers, encoder.finish()?).await?;
+    let response = fixture.call("SelectMergeProfile", &headers, gzip(&fixture.proto_request(3))?).await?;
     assert_eq!(sample_values(&response.success()?.body), [15, 50, 40]);
     Ok(())
 }

@@ -20,7 +20,7 @@ fn upload(client: &TestClient, file: &Path, parameters: &str) -> Result<()> {
     run(Command::new("curl").args(["-sS", "--fail", "--data-binary", body.as_str(), url.as_str()])).map(drop)
 }
 
-fn cpu_query(service: &str) -> String {
+pub(super) fn cpu_query(service: &str) -> String {
     format!("{}{{service_name=\"{service}\"}}", TestProfile::CPU)
 }
 

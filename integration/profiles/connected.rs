@@ -10,16 +10,13 @@ use tricord_testkit::{
     profile_push_body,
 };
 
+use super::clients::cpu_query;
 use crate::BINARY;
 
 const FLAMEGRAPH: &str = "/api/v1/profiles/flamegraph";
 /// The length of the baseline, and of the window that follows it.
 const PERIOD_S: i64 = 300;
 const PROFILE_INTERVAL_S: usize = 10;
-
-fn cpu_query(service: &str) -> String {
-    format!(r#"{}{{service_name="{service}"}}"#, TestProfile::CPU)
-}
 
 /// The traces of a healthy shop, and profiles in which `hash` of `payment` grows at `start_s`. At the same time,
 /// all functions of `cart` grow equally.

@@ -1,30 +1,22 @@
 //! Tests of Pyroscope's write APIs: formats, retries, limits and failover.
 
-use std::io::Write;
-
 use anyhow::{Context, Result, ensure};
 use serde_json::Value;
 use tricord_runtime::now_ms;
 use tricord_testkit::{
-    ClusterTopology, LocalCluster, START_TIMEOUT, SingleProcess, TestClient, TestProfile, eventually,
+    ClusterTopology, LocalCluster, START_TIMEOUT, SingleProcess, TestClient, TestProfile, eventually, gzip,
     profile_push_body,
 };
 
+use super::clients::cpu_query;
 use crate::BINARY;
 use crate::faults::{check_healthy, cluster_status};
 
 const PUSH_PATH: &str = "/push.v1.PusherService/Push";
 const PROTO: (&str, &str) = ("Content-Type", "application/proto");
 
-fn gzip(bytes: &[u8]) -> Result<Vec<u8>> {
-    let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
-    encoder.write_all(bytes)?;
-    Ok(encoder.finish()?)
-}
-
 async fn flame_graph(client: &TestClient, service: &str) -> Result<Value> {
-    let query = format!("{}{{service_name=\"{service}\"}}", TestProfile::CPU);
-    client.api("/api/v1/profiles/flamegraph", &[("query", query.as_str())]).await
+    client.api("/api/v1/profiles/flamegraph", &[("query", cpu_query(service).as_str())]).await
 }
 
 async fn check_totals(client: &TestClient, service: &str, profiles: u64, total: u64) -> Result<()> {

@@ -5,12 +5,11 @@ use std::path::Path;
 
 use anyhow::{Context, Result, ensure};
 use reqwest::redirect::Policy;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 use tricord_testkit::{HttpResponse, SingleProcess};
 
 use super::access::{PASSWORD_HASH, TOKEN_SHA256};
 use crate::BINARY;
+use crate::api::requests::send_raw_request;
 
 const FOREIGN_ORIGIN: (&str, &str) = ("Origin", "https://other.example");
 const CROSS_SITE: (&str, &str) = ("Sec-Fetch-Site", "cross-site");
@@ -50,11 +49,7 @@ pub(crate) async fn send(
 
 /// Returns the status of a GET request for exactly `path`. An HTTP client would resolve `..` first.
 async fn raw_status(address: &str, path: &str) -> Result<u16> {
-    let mut stream = TcpStream::connect(address).await?;
-    let head = format!("GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n");
-    stream.write_all(head.as_bytes()).await?;
-    let mut response = String::new();
-    stream.read_to_string(&mut response).await?;
+    let response = send_raw_request(address, &format!("GET {path}")).await?;
     Ok(response.split(' ').nth(1).context("no status line")?.parse()?)
 }
 

@@ -33,7 +33,7 @@ fn check_findings(dir: &Path) -> Result<Vec<Value>> {
 }
 
 /// Returns the contents of every file under `dir`.
-fn read_all_files(dir: &Path) -> Result<BTreeMap<PathBuf, Vec<u8>>> {
+pub(crate) fn read_all_files(dir: &Path) -> Result<BTreeMap<PathBuf, Vec<u8>>> {
     let mut contents = BTreeMap::new();
     for entry in std::fs::read_dir(dir)? {
         let path = entry?.path();

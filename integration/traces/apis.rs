@@ -1,12 +1,8 @@
 //! Tests of the Jaeger, Tempo and Zipkin APIs, especially where real clients deviate from the documentation.
 
-use std::io::Write as _;
-
 use anyhow::{Context, Result, ensure};
-use flate2::Compression;
-use flate2::write::GzEncoder;
 use serde_json::{Value, json};
-use tricord_testkit::{SingleProcess, SpanKind, TestClient, TestSpan, now_ns};
+use tricord_testkit::{SingleProcess, SpanKind, TestClient, TestSpan, gzip, now_ns};
 
 use crate::BINARY;
 use crate::faults::run_tricord;
@@ -293,11 +289,9 @@ async fn ingests_zipkin_spans_with_shared_ids() -> Result<()> {
         response.status,
         response.text()
     );
-    let mut encoder = GzEncoder::new(Vec::new(), Compression::fast());
-    encoder.write_all(stock.to_string().as_bytes())?;
     let otlp_client = TestClient::new(tricord.otlp_http());
     let response =
-        otlp_client.post("/api/v2/spans", &[json, ("Content-Encoding", "gzip")], encoder.finish()?).await?;
+        otlp_client.post("/api/v2/spans", &[json, ("Content-Encoding", "gzip")], gzip(stock.to_string().as_bytes())?).await?;
     ensure!(response.status == 202 && response.text().is_empty(), "{} {}", response.status, response.text());
 
     let services = client.get_json("/jaeger/api/v3/services", &[]).await?;

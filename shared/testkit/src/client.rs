@@ -1,10 +1,11 @@
 //! A small HTTP client that writes and queries as curl and Grafana do.
 
-use std::io::Read;
+use std::io::{Read, Write};
 use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use flate2::read::MultiGzDecoder;
+use flate2::write::GzEncoder;
 use reqwest::header::{ACCEPT_ENCODING, CONTENT_ENCODING, CONTENT_TYPE};
 use serde_json::Value;
 use tricord_model::{Labels, SeriesPoints};
@@ -366,6 +367,16 @@ impl TestClient {
         };
         value.parse().with_context(|| format!("{expression}: {value}"))
     }
+}
+
+/// Compresses a request body or a file with gzip.
+///
+/// # Errors
+/// Fails if the encoder does.
+pub fn gzip(bytes: &[u8]) -> Result<Vec<u8>> {
+    let mut encoder = GzEncoder::new(Vec::new(), flate2::Compression::fast());
+    encoder.write_all(bytes)?;
+    Ok(encoder.finish()?)
 }
 
 /// Returns the elements of a JSON array, or nothing for any other value.

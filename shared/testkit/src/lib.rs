@@ -36,7 +36,7 @@ mod slow_link;
 mod three_hosts;
 mod wait;
 
-pub use client::{HttpResponse, TestClient, http_client_builder, items};
+pub use client::{HttpResponse, TestClient, gzip, http_client_builder, items};
 pub use clock::now_ns;
 pub use cluster::{ClusterMember, ClusterTopology, LocalCluster};
 pub use collector_encoding::encode_like_collector;
