@@ -1,4 +1,4 @@
-//! Runs the HTTP servers that stand in for exporters, receivers and object stores.
+//! Runs the mock HTTP servers of exporters, receivers and object stores.
 
 use std::net::SocketAddr;
 

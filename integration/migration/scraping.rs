@@ -96,7 +96,7 @@ fn write_config(path: &Path, jobs: &[Value]) -> Result<()> {
     Ok(std::fs::write(path, json!({"global": global, "scrape_configs": jobs}).to_string())?)
 }
 
-/// Starts a Prometheus that accepts reload requests and notices new targets quickly.
+/// Starts a Prometheus that accepts reload requests and discovers new targets quickly.
 pub(super) fn start_prometheus(config: &Path) -> Result<(TestProcess, TestClient)> {
     let [port] = free_ports::<1>()?;
     spawn_prometheus(config, port, &["--web.enable-lifecycle", "--scrape.discovery-reload-interval=100ms"])
