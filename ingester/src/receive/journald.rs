@@ -164,14 +164,11 @@ async fn try_write_batch(
     entries: Bytes,
 ) -> Result<WriteOutcome, Error> {
     let size = entries.len();
-    let decoded_limit = metrics_guard.ingester.config().max_decoded_bytes.as_usize();
     let mut reservation = metrics_guard.ingester.in_flight.begin();
     reservation.grow(size)?;
     let decode = move |reservation: &mut InFlightReservation, routing: RoutingContext<'_>| {
         let identity = RecordIdentity::from_body(&entries);
-        logs::route_records(identity, size, decoded_limit, reservation, routing, |out| {
-            decode(&entries, out)
-        })?;
+        logs::route_records(identity, size, reservation, routing, |out| decode(&entries, out))?;
         Ok(size)
     };
     pipeline::write(metrics_guard, tenant, size, reservation, decode).await

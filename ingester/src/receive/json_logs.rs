@@ -49,14 +49,12 @@ where
     D: Fn(&str, &FieldMapping, &mut RecordCollector<'_>) -> Result<(), Error> + Send + Sync + 'static,
 {
     let ingester = metrics_guard.ingester;
-    let config = ingester.config();
     let (parts, body) = request.into_parts();
     configure_mapping(&mut mapping, &parts.uri, &parts.headers);
     let compression = parse_content_encoding(header_value(&parts.headers, &CONTENT_ENCODING))?;
     let tenant = tenant_from_headers(&parts.headers)?;
 
-    let limit = config.max_body_bytes.as_usize();
-    let decoded_limit = config.max_decoded_bytes.as_usize();
+    let limit = ingester.config.max_body_bytes.as_usize();
     let (body, reservation) = body::receive(ingester, body).await?;
     let estimated_bytes = compression.estimate_size(&body);
 
@@ -69,9 +67,7 @@ where
             None => RecordIdentity::from_body(&body),
         };
 
-        logs::route_records(identity, size, decoded_limit, reservation, routing, |out| {
-            decode(&text, &mapping, out)
-        })?;
+        logs::route_records(identity, size, reservation, routing, |out| decode(&text, &mapping, out))?;
         Ok(size)
     };
 

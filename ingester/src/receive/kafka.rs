@@ -167,9 +167,7 @@ async fn write_groups(
     groups: Range<usize>,
 ) -> Result<Vec<InvalidMessage>, Error> {
     let ingester = metrics_guard.ingester;
-    let config = ingester.config();
-    let body_limit = config.max_body_bytes.as_usize();
-    let decoded_limit = config.max_decoded_bytes.as_usize();
+    let body_limit = ingester.config.max_body_bytes.as_usize();
 
     let sizes = batch.groups[groups.clone()].iter().flatten().map(|message| message.payload.len());
     if sizes.clone().any(|size| size > body_limit) {
@@ -190,11 +188,11 @@ async fn write_groups(
                     if signal != OtlpSignal::Logs =>
                 {
                     let request = concatenate_requests(&batch.topic, groups, size)?;
-                    otlp::decode_protobuf(signal, &request, decoded_limit, reservation, routing)?;
+                    otlp::decode_protobuf(signal, &request, reservation, routing)?;
                 }
                 _ => {
                     reservation.grow(size)?;
-                    *invalid.lock() = route_logs(&batch, groups, decoded_limit, routing)?;
+                    *invalid.lock() = route_logs(&batch, groups, routing)?;
                 }
             }
             Ok(size)
@@ -234,7 +232,6 @@ fn concatenate_requests(topic: &TopicConfig, groups: &[MessageGroup], size: usiz
 fn route_logs(
     batch: &Batch,
     groups: &[MessageGroup],
-    decoded_limit: usize,
     routing: RoutingContext<'_>,
 ) -> Result<Vec<InvalidMessage>, Error> {
     let topic = &*batch.topic;
@@ -249,7 +246,7 @@ fn route_logs(
             _ => RecordIdentity::from_position(&topic.name, batch.partition, first.offset),
         };
 
-        routing.router.add_record_group(identity, decoded_limit, |collector| {
+        routing.router.add_record_group(identity, routing.decoded_limit, |collector| {
             let arrival_ns = collector.now_ns;
             for message in group {
                 collector.now_ns = message.timestamp_ms.map_or(arrival_ns, |ms| ms.saturating_mul(1_000_000));

@@ -16,14 +16,13 @@ use crate::route::RecordIdentity;
 pub(super) fn route_records<R>(
     identity: RecordIdentity,
     size: usize,
-    decoded_limit: usize,
     reservation: &mut InFlightReservation,
     routing: RoutingContext<'_>,
     decode: impl FnOnce(&mut RecordCollector<'_>) -> Result<R, Error>,
 ) -> Result<R, Error> {
     // The encoded log chunks are usually smaller than the body. Any excess is reserved after decoding.
     reservation.grow(size)?;
-    let result = routing.router.add_records(identity, decoded_limit, decode)?;
+    let result = routing.router.add_records(identity, routing.decoded_limit, decode)?;
     reservation.grow(routing.router.bytes().saturating_sub(size))?;
     Ok(result)
 }

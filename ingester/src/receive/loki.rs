@@ -24,7 +24,6 @@ pub(super) async fn push(ingester: Arc<Ingester>, request: Request) -> Response 
 
 async fn ingest(metrics_guard: &RequestMetricsGuard<'_>, request: Request) -> Result<WriteOutcome, Error> {
     let ingester = metrics_guard.ingester;
-    let config = ingester.config();
     let (parts, body) = request.into_parts();
     // The default format is protobuf.
     let is_json =
@@ -32,8 +31,7 @@ async fn ingest(metrics_guard: &RequestMetricsGuard<'_>, request: Request) -> Re
     let compression = parse_content_encoding(header_value(&parts.headers, &CONTENT_ENCODING), is_json)?;
     let tenant = tenant_from_headers(&parts.headers)?;
 
-    let limit = config.max_body_bytes.as_usize();
-    let decoded_limit = config.max_decoded_bytes.as_usize();
+    let limit = ingester.config.max_body_bytes.as_usize();
     let (body, reservation) = body::receive(ingester, body).await?;
     let estimated_bytes =
         body.len().saturating_mul(if is_json && compression == ContentEncoding::None { 1 } else { 8 });
@@ -43,14 +41,10 @@ async fn ingest(metrics_guard: &RequestMetricsGuard<'_>, request: Request) -> Re
         if !is_json {
             return body::with_snappy_decoded(&body, limit, reservation, |body, reservation| {
                 let size = body.len();
-                let streams = logs::route_records(
-                    RecordIdentity::Content,
-                    size,
-                    decoded_limit,
-                    reservation,
-                    routing,
-                    |out| decode_protobuf(body, out),
-                )?;
+                let streams =
+                    logs::route_records(RecordIdentity::Content, size, reservation, routing, |out| {
+                        decode_protobuf(body, out)
+                    })?;
                 require_streams(streams, size)
             });
         }
@@ -58,10 +52,9 @@ async fn ingest(metrics_guard: &RequestMetricsGuard<'_>, request: Request) -> Re
         let body = body::decompress(compression, body.clone(), limit, reservation)?;
         let size = body.len();
         let text = String::from_utf8_lossy(&body);
-        let streams =
-            logs::route_records(RecordIdentity::Content, size, decoded_limit, reservation, routing, |out| {
-                decode_json(&text, out)
-            })?;
+        let streams = logs::route_records(RecordIdentity::Content, size, reservation, routing, |out| {
+            decode_json(&text, out)
+        })?;
         require_streams(streams, size)
     };
 

@@ -177,7 +177,6 @@ async fn write_without_repair(
     let ingester = metrics_guard.ingester;
     let config = ingester.config();
     let limit = config.max_body_bytes.as_usize();
-    let decoded_limit = config.max_decoded_bytes.as_usize();
 
     let estimated_bytes = compression.estimate_size(&body);
 
@@ -186,7 +185,7 @@ async fn write_without_repair(
         let size = body.len();
         let body =
             if encoding == OtlpEncoding::Json { Bytes::from(to_protobuf(signal, &body)?) } else { body };
-        decode_protobuf(signal, &body, decoded_limit, reservation, routing)?;
+        decode_protobuf(signal, &body, reservation, routing)?;
         Ok(size)
     };
 
@@ -201,15 +200,13 @@ pub(super) async fn write_converted(
     signal: OtlpSignal,
     body: Bytes,
 ) -> Result<WriteOutcome, Error> {
-    let config = metrics_guard.ingester.config();
     let size = body.len();
-    let decoded_limit = config.max_decoded_bytes.as_usize();
     let mut reservation = metrics_guard.ingester.in_flight.begin();
     reservation.grow(size)?;
     let decode = move |reservation: &mut InFlightReservation, routing: RoutingContext<'_>| {
         // The messages of one agent have different resource attributes.
         routing.router.ignore_resource_origins();
-        decode_protobuf(signal, &body, decoded_limit, reservation, routing).map(|()| size)
+        decode_protobuf(signal, &body, reservation, routing).map(|()| size)
     };
     pipeline::write(metrics_guard, tenant, size, reservation, decode).await
 }
@@ -218,11 +215,10 @@ pub(super) async fn write_converted(
 pub(super) fn decode_protobuf(
     signal: OtlpSignal,
     body: &Bytes,
-    decoded_limit: usize,
     reservation: &mut InFlightReservation,
     mut routing: RoutingContext<'_>,
 ) -> Result<(), Error> {
-    let mut budget = DecodeBudget::new(decoded_limit);
+    let mut budget = DecodeBudget::new(routing.decoded_limit);
     match signal {
         OtlpSignal::Metrics => {
             // The batches are usually smaller than the body. Any excess is reserved after decoding.
@@ -243,14 +239,8 @@ pub(super) fn decode_protobuf(
         }
         OtlpSignal::Logs => {
             let decode = |out: &mut logs::RecordCollector<'_>| logs::otlp::decode(body, out);
-            super::logs::route_records(
-                RecordIdentity::from_body(body),
-                body.len(),
-                decoded_limit,
-                reservation,
-                routing,
-                decode,
-            )
+            let identity = RecordIdentity::from_body(body);
+            super::logs::route_records(identity, body.len(), reservation, routing, decode)
         }
     }
 }

@@ -21,6 +21,8 @@ pub(super) struct RoutingContext<'a> {
     tenant: &'a Tenant,
     key_mode: SeriesKeyMode,
     pub(super) translation: &'a TranslationConfig,
+    /// The maximum size of the request after decoding, in bytes.
+    pub(super) decoded_limit: usize,
     /// Used directly for spans and logs, which do not use the label cache.
     pub(super) router: &'a mut ShardRouter,
 }
@@ -125,6 +127,7 @@ where
         let mut router = ingester.new_router(self.tenant, self.estimated_bytes, self.deadline).await?;
         let label_cache = ingester.label_cache.clone();
         let translation = ingester.translation();
+        let decoded_limit = ingester.config.max_decoded_bytes.as_usize();
         let tenant = self.tenant.clone();
         let decode = self.decode.clone();
         let work = move || {
@@ -133,6 +136,7 @@ where
                 tenant: &tenant,
                 key_mode,
                 translation: &translation,
+                decoded_limit,
                 router: &mut router,
             };
             let size = decode(&mut reservation, routing)?;

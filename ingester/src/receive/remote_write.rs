@@ -99,7 +99,6 @@ async fn ingest(
     let limit = config.max_remote_write_bytes.as_usize();
     let body = body::read(body, limit, config.body_timeout.into(), &mut reservation).await?;
 
-    let decoded_limit = config.max_decoded_bytes.as_usize();
     // Snappy compresses most requests by a factor of about 4.
     let estimated_bytes = body.len().saturating_mul(4);
     let ha = ingester.ha.clone().map(|tracker| Arc::new(HaRequest::new(tracker, tenant.clone(), now_ms())));
@@ -107,7 +106,7 @@ async fn ingest(
 
     let decode = move |reservation: &mut InFlightReservation, mut routing: RoutingContext<'_>| {
         body::with_snappy_decoded(&body, limit, reservation, |body, reservation| {
-            let mut budget = DecodeBudget::new(decoded_limit);
+            let mut budget = DecodeBudget::new(routing.decoded_limit);
             // The batches are usually smaller than the body. Any excess is reserved after decoding.
             reservation.grow(body.len())?;
             routing.with_label_cache(|sink| match ha_for_decode.as_deref() {

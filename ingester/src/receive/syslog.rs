@@ -159,15 +159,13 @@ async fn write_batch(
 ) -> Result<WriteOutcome, Error> {
     let MessageBatch { messages, size, arrival_ns, identity, accepted_ms } = batch;
     let metrics_guard = RequestMetricsGuard::new(ingester, "syslog");
-    let config = ingester.config();
-    let decoded_limit = config.max_decoded_bytes.as_usize();
-    let offset_seconds = config.syslog_offset.seconds();
+    let offset_seconds = ingester.config.syslog_offset.seconds();
 
     let mut reservation = ingester.in_flight.begin();
     reservation.grow(size)?;
 
     let decode = move |reservation: &mut InFlightReservation, routing: RoutingContext<'_>| {
-        logs::route_records(identity, size, decoded_limit, reservation, routing, |out| {
+        logs::route_records(identity, size, reservation, routing, |out| {
             out.now_ns = arrival_ns;
             let mut decoder =
                 accepted_ms.clone().map_or_else(SyslogDecoder::default, SyslogDecoder::for_rejected);

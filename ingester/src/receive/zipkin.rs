@@ -43,7 +43,6 @@ pub(super) fn span_write_response(result: Result<WriteOutcome, Error>) -> Respon
 
 async fn ingest(metrics_guard: &RequestMetricsGuard<'_>, request: Request) -> Result<WriteOutcome, Error> {
     let ingester = metrics_guard.ingester;
-    let config = ingester.config();
     let (parts, body) = request.into_parts();
     let content_type = header_value(&parts.headers, &CONTENT_TYPE).to_ascii_lowercase();
     if content_type.contains("thrift") {
@@ -57,15 +56,14 @@ async fn ingest(metrics_guard: &RequestMetricsGuard<'_>, request: Request) -> Re
     let compression = parse_content_encoding(header_value(&parts.headers, &CONTENT_ENCODING))?;
     let tenant = tenant_from_headers(&parts.headers)?;
 
-    let limit = config.max_body_bytes.as_usize();
-    let decoded_limit = config.max_decoded_bytes.as_usize();
+    let limit = ingester.config.max_body_bytes.as_usize();
     let (body, reservation) = body::receive(ingester, body).await?;
 
     let cost = compression.estimate_size(&body);
     let arrival_ns = now_ms().unsigned_abs().saturating_mul(1_000_000);
     let decode = move |reservation: &mut InFlightReservation, routing: RoutingContext<'_>| {
         let body = body::decompress(compression, body.clone(), limit, reservation)?;
-        let mut budget = DecodeBudget::new(decoded_limit);
+        let mut budget = DecodeBudget::new(routing.decoded_limit);
         let decoded = if is_protobuf {
             decode_protobuf(&body, arrival_ns, &mut budget)?
         } else {
