@@ -12,8 +12,9 @@ use tonic::service::Routes;
 
 use super::body::{self, ContentEncoding};
 use super::grpc_framing::{self, FRAME_HEADER_BYTES};
+use super::otlp::{self, OtlpRequest};
 use super::status::{self, OtlpEncoding};
-use super::{RequestMetricsGuard, header_value, otlp, otlp_profiles, tenant_from_headers, throttle_delay};
+use super::{RequestMetricsGuard, header_value, otlp_profiles, tenant_from_headers, throttle_delay};
 use crate::decode::otlp::OtlpSignal;
 use crate::error::Error;
 use crate::ingester::Ingester;
@@ -128,10 +129,9 @@ async fn ingest(
 
     match service {
         ExportService::Signal(signal) => {
-            let encoding = OtlpEncoding::Protobuf;
-            let outcome =
-                otlp::write(metrics_guard, &tenant, signal, encoding, compression, message, reservation)
-                    .await?;
+            let request =
+                OtlpRequest { signal, encoding: OtlpEncoding::Protobuf, compression, body: message };
+            let outcome = otlp::write(metrics_guard, &tenant, request, reservation).await?;
             Ok(status::encode_export_response(signal, &outcome.rejected))
         }
         ExportService::Profiles => {

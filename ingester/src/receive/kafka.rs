@@ -16,10 +16,11 @@ use tricord_kafka::{
 use tricord_model::protobuf::ProtoFields;
 use tricord_runtime::LogLimiter;
 
+use super::RequestMetricsGuard;
 use super::body::{self, ContentEncoding};
+use super::otlp::{self, OtlpRequest};
 use super::pipeline::{self, RoutingContext};
 use super::status::OtlpEncoding;
-use super::{RequestMetricsGuard, otlp};
 use crate::decode::logs::bulk::FieldMapping;
 use crate::decode::logs::{self, LogStream, RecordCollector, RecordFields, json_documents};
 use crate::decode::otlp::{OtlpSignal, to_protobuf};
@@ -146,10 +147,9 @@ async fn write_repaired(
         _ => return Ok(Some(rejection.to_string())),
     };
 
-    let ingester = metrics_guard.ingester;
-    let body = message.payload.clone();
-    let repaired =
-        otlp::repair_utf8(ingester, &topic.tenant, signal, encoding, ContentEncoding::None, body).await?;
+    let request =
+        OtlpRequest { signal, encoding, compression: ContentEncoding::None, body: message.payload.clone() };
+    let repaired = otlp::repair_utf8(metrics_guard.ingester, &topic.tenant, request).await?;
     let Some((payload, reservation)) = repaired else { return Ok(Some(rejection.to_string())) };
     // The write reserves the payload again.
     drop(reservation);

@@ -23,6 +23,15 @@ use crate::outcome::WriteOutcome;
 use crate::route::RecordIdentity;
 use crate::translate::translate;
 
+/// The body of an export request, as it was received.
+#[derive(Clone)]
+pub(super) struct OtlpRequest {
+    pub(super) signal: OtlpSignal,
+    pub(super) encoding: OtlpEncoding,
+    pub(super) compression: ContentEncoding,
+    pub(super) body: Bytes,
+}
+
 /// Handles `POST /v1/{metrics,traces,logs}`.
 pub(super) async fn export(ingester: Arc<Ingester>, signal: OtlpSignal, request: Request) -> Response {
     let metrics_guard = RequestMetricsGuard::new(&ingester, "otlp_http");
@@ -55,8 +64,8 @@ async fn ingest(
 
     let (body, reservation) = body::receive(ingester, body).await?;
 
-    let result =
-        write(metrics_guard, &tenant, signal, encoding, compression, body.clone(), reservation).await;
+    let request = OtlpRequest { signal, encoding, compression, body: body.clone() };
+    let result = write(metrics_guard, &tenant, request, reservation).await;
     result.map_err(|error| body::with_header_hint(error, &body, compression, encoding == OtlpEncoding::Json))
 }
 
@@ -91,48 +100,22 @@ pub(super) fn parse_content_encoding(name: &str) -> Result<ContentEncoding, Erro
 pub(super) async fn write(
     metrics_guard: &RequestMetricsGuard<'_>,
     tenant: &Tenant,
-    signal: OtlpSignal,
-    encoding: OtlpEncoding,
-    compression: ContentEncoding,
-    body: Bytes,
+    request: OtlpRequest,
     reservation: InFlightReservation,
 ) -> Result<WriteOutcome, Error> {
-    let original = body.clone();
-    let reason = match write_without_repair(
-        metrics_guard,
-        tenant,
-        signal,
-        encoding,
-        compression,
-        original,
-        reservation,
-    )
-    .await
-    {
+    let reason = match write_without_repair(metrics_guard, tenant, request.clone(), reservation).await {
         Err(Error::Invalid(reason)) => reason,
         result => return result,
     };
 
-    if let Some((body, reservation)) =
-        repair_utf8(metrics_guard.ingester, tenant, signal, encoding, compression, body).await?
-    {
-        let outcome = write_without_repair(
-            metrics_guard,
-            tenant,
-            signal,
-            encoding,
-            ContentEncoding::None,
-            body,
-            reservation,
-        )
-        .await;
-        return outcome.map(|mut outcome| {
-            outcome.rejected.add_reason("request contains invalid UTF-8, which was replaced with U+FFFD");
-            outcome
-        });
-    }
+    let OtlpRequest { signal, encoding, .. } = request;
+    let repaired = repair_utf8(metrics_guard.ingester, tenant, request).await?;
+    let (body, reservation) = repaired.ok_or(Error::Invalid(reason))?;
 
-    Err(Error::Invalid(reason))
+    let request = OtlpRequest { signal, encoding, compression: ContentEncoding::None, body };
+    let mut outcome = write_without_repair(metrics_guard, tenant, request, reservation).await?;
+    outcome.rejected.add_reason("request contains invalid UTF-8, which was replaced with U+FFFD");
+    Ok(outcome)
 }
 
 /// Replaces invalid UTF-8 in a rejected body. Returns the repaired body and its memory reservation, or `None`
@@ -140,11 +123,9 @@ pub(super) async fn write(
 pub(super) async fn repair_utf8(
     ingester: &Ingester,
     tenant: &Tenant,
-    signal: OtlpSignal,
-    encoding: OtlpEncoding,
-    compression: ContentEncoding,
-    body: Bytes,
+    request: OtlpRequest,
 ) -> Result<Option<(Bytes, InFlightReservation)>, Error> {
+    let OtlpRequest { signal, encoding, compression, body } = request;
     let mut reservation = ingester.in_flight.begin();
     let limit = ingester.config.max_body_bytes.as_usize();
     reservation.grow(body.len())?;
@@ -168,16 +149,11 @@ pub(super) async fn repair_utf8(
 async fn write_without_repair(
     metrics_guard: &RequestMetricsGuard<'_>,
     tenant: &Tenant,
-    signal: OtlpSignal,
-    encoding: OtlpEncoding,
-    compression: ContentEncoding,
-    body: Bytes,
+    request: OtlpRequest,
     reservation: InFlightReservation,
 ) -> Result<WriteOutcome, Error> {
-    let ingester = metrics_guard.ingester;
-    let config = ingester.config();
-    let limit = config.max_body_bytes.as_usize();
-
+    let OtlpRequest { signal, encoding, compression, body } = request;
+    let limit = metrics_guard.ingester.config.max_body_bytes.as_usize();
     let estimated_bytes = compression.estimate_size(&body);
 
     let decode = move |reservation: &mut InFlightReservation, routing: RoutingContext<'_>| {
