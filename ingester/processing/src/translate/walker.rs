@@ -5,7 +5,7 @@
 //! `metrics` module translates it. That slow path also produces the errors for malformed input. The path for
 //! a message is chosen before any of its data reaches the sink.
 
-use tricord_model::protobuf::ProtoFields;
+use tricord_model::protobuf::{ProtoFields, WireError, for_each_message, messages};
 use tricord_model::{METRIC_NAME, MetricKind, STALE_NAN, Sample, SampleValue, SeriesBatch, SeriesData};
 
 use super::label_key::NumberPoint;
@@ -39,7 +39,8 @@ pub fn translate(
     reserve: &mut dyn FnMut(usize) -> Result<(), Error>,
     sink: &mut dyn SeriesSink,
 ) -> Result<(), Error> {
-    if !is_well_formed(bytes, 1) {
+    let is_well_formed = for_each_message::<WireError>(bytes, 1, |_| Ok(())).is_ok();
+    if !is_well_formed {
         // Let prost produce a descriptive error.
         return build::request(bytes, budget).map(|_| ());
     }
@@ -48,7 +49,7 @@ pub fn translate(
         reserve,
         cache_key: Vec::new(),
     };
-    repeated_field(bytes, 1).try_for_each(|resource| walker.walk_resource(resource))
+    messages(bytes, 1).try_for_each(|resource| walker.walk_resource(resource))
 }
 
 struct MetricsWalker<'a> {
@@ -57,29 +58,6 @@ struct MetricsWalker<'a> {
     /// The current label cache key: the labels that the metric's data points share, followed by those of the
     /// current point.
     cache_key: Vec<u8>,
-}
-
-/// Returns whether all fields of a message can be parsed, and every field with `field_number` is
-/// length-delimited.
-fn is_well_formed(bytes: &[u8], field_number: u32) -> bool {
-    let mut message = ProtoFields(bytes);
-    loop {
-        match message.try_next() {
-            Ok(None) => return true,
-            Ok(Some((number, field))) if number != field_number || field.try_bytes(number).is_ok() => {}
-            _ => return false,
-        }
-    }
-}
-
-/// Iterates over a repeated message field of a well-formed message. The elements are not collected, because
-/// each can be as small as two bytes, so a request can contain very many.
-fn repeated_field(bytes: &[u8], field_number: u32) -> impl Iterator<Item = &[u8]> {
-    let mut message = ProtoFields(bytes);
-    let fields = std::iter::from_fn(move || message.try_next().ok().flatten());
-    fields.filter_map(
-        move |(number, field)| if number == field_number { field.try_bytes(number).ok() } else { None },
-    )
 }
 
 /// A `ResourceMetrics` or `ScopeMetrics` message. Both consist of a header (the resource or scope), repeated
@@ -197,7 +175,7 @@ impl MetricsWalker<'_> {
             let message = self.decode_with_prost(build::resource_metrics, bytes)?;
             return self.translator.translate_resource(&message);
         };
-        repeated_field(bytes, GroupMessage::CHILDREN_FIELD)
+        messages(bytes, GroupMessage::CHILDREN_FIELD)
             .try_for_each(|scope_metrics| self.walk_scope(scope_metrics, &mut target))?;
         self.translator.write_target_info(target)
     }
@@ -209,7 +187,7 @@ impl MetricsWalker<'_> {
         };
         let header = group.header.map(|header| build::scope(header, self.translator.budget)).transpose()?;
         let scope_pairs = self.translator.begin_scope(header.as_ref(), group.schema_url, target);
-        repeated_field(bytes, GroupMessage::CHILDREN_FIELD)
+        messages(bytes, GroupMessage::CHILDREN_FIELD)
             .try_for_each(|metric| self.walk_metric(metric, &scope_pairs, target))
     }
 
@@ -226,11 +204,11 @@ impl MetricsWalker<'_> {
 
         if metric.has_metadata {
             let budget = &mut *self.translator.budget;
-            repeated_field(bytes, NumberMetric::METADATA_FIELD)
+            messages(bytes, NumberMetric::METADATA_FIELD)
                 .try_for_each(|pair| build::check_metadata_attribute(pair, budget))?;
         }
 
-        let mut points = repeated_field(metric.data, NumberMetric::DATA_POINTS_FIELD);
+        let mut points = messages(metric.data, NumberMetric::DATA_POINTS_FIELD);
         let Some(family) = self.translator.register_family(&metric.descriptor, scope)? else {
             // The data points have been counted as rejected, but a malformed one must still fail the request.
             return points

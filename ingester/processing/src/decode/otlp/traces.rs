@@ -2,7 +2,7 @@
 //! later stages and the data nodes can compare them as bytes.
 
 use bytes::{Bytes, BytesMut};
-use tricord_model::protobuf::{ProtoFields, WireError};
+use tricord_model::protobuf::{ProtoFields, WireError, for_each_message};
 use tricord_model::{SpanRecord, TraceId};
 use tricord_otlp::canonicalize;
 use tricord_otlp::schema::{MessageSchema, RESOURCE, SCOPE, SPAN};
@@ -31,12 +31,7 @@ pub fn decode(body: &Bytes, budget: &mut DecodeBudget) -> Result<DecodedRequest,
     decoded.batch.spans.reserve(count_spans(body, 3)?);
 
     let messages = &mut CanonicalMessages { body, scratch: Vec::new(), arena: BytesMut::new() };
-    let mut message = ProtoFields(body);
-    while let Some((number, field)) = message.try_next()? {
-        if number == 1 {
-            decode_resource_spans(messages, field.try_bytes(number)?, budget, &mut decoded)?;
-        }
-    }
+    for_each_message(body, 1, |resource| decode_resource_spans(messages, resource, budget, &mut decoded))?;
     Ok(decoded)
 }
 

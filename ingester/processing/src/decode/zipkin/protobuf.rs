@@ -4,7 +4,7 @@ use std::net::IpAddr;
 
 use opentelemetry_proto::tonic::common::v1::any_value::Value as Any;
 use opentelemetry_proto::tonic::trace::v1::span::SpanKind;
-use tricord_model::protobuf::{ProtoFields, WireError, WireValue};
+use tricord_model::protobuf::{ProtoFields, WireError, WireValue, for_each_message};
 
 use super::super::{DecodeBudget, DecodedRequest};
 use super::{SpanCollector, ZipkinEndpoint, ZipkinSpan};
@@ -17,17 +17,12 @@ use crate::error::Error;
 /// [`Error::Invalid`] if the list is malformed, [`Error::TooLarge`] if the budget is exhausted.
 pub fn decode(bytes: &[u8], arrival_ns: u64, budget: &mut DecodeBudget) -> Result<DecodedRequest, Error> {
     let mut spans = SpanCollector::new(budget);
-    let mut list = ProtoFields(bytes);
-    while let Some((number, field)) = list.try_next()? {
-        if number == 1 {
-            let encoded = field.try_bytes(number)?;
-            let mut fields = ProtoFields(encoded);
-            let count_fields = || std::iter::from_fn(|| fields.try_next().ok().flatten()).count();
-            spans.budget.charge_items(encoded.len(), count_fields)?;
-            let span = decode_span(encoded);
-            spans.push(span.map_err(|error| format!("malformed span: {error}")))?;
-        }
-    }
+    for_each_message(bytes, 1, |encoded| {
+        let mut fields = ProtoFields(encoded);
+        let count_fields = || std::iter::from_fn(|| fields.try_next().ok().flatten()).count();
+        spans.budget.charge_items(encoded.len(), count_fields)?;
+        spans.push(decode_span(encoded).map_err(|error| format!("malformed span: {error}")))
+    })?;
     spans.finish(arrival_ns)
 }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use tricord_model::protobuf::{self, WireError};
+use tricord_model::protobuf::{self, WireError, for_each_message};
 
 use super::super::super::json::{format_float, push_quoted};
 use super::super::{FieldText, RecordFields};
@@ -78,15 +78,11 @@ fn push_flattened<'a>(
     };
 
     let remaining_depth = max_depth.checked_sub(1).ok_or(WireError::TooDeep(MAX_DEPTH))?;
-    let mut message = protobuf::ProtoFields(members);
-    while let Some((number, field)) = message.try_next()? {
-        if number == 1 {
-            let (key, value) = decode_key_value(field.try_bytes(number)?)?;
-            let name = fields.nested_name(name, key);
-            push_flattened(name, value, remaining_depth, fields)?;
-        }
-    }
-    Ok(())
+    for_each_message(members, 1, |member| {
+        let (key, value) = decode_key_value(member)?;
+        let name = fields.nested_name(name, key);
+        push_flattened(name, value, remaining_depth, fields)
+    })
 }
 
 /// Converts an encoded `AnyValue` to a string. Lists and maps become JSON.
@@ -159,30 +155,25 @@ fn write_json(
             out.push('"');
         }
         AnyValueRef::List(values) => {
-            let mut message = protobuf::ProtoFields(values);
             let remaining_depth = remaining_depth()?;
 
             out.push('[');
             let start = out.len();
-            while let Some((number, field)) = message.try_next()? {
-                if number == 1 {
-                    out.push_str(if out.len() > start { "," } else { "" });
-                    write_json(decode_any_value(field.try_bytes(number)?)?, remaining_depth, out, base64)?;
-                }
-            }
+            for_each_message(values, 1, |value| {
+                out.push_str(if out.len() > start { "," } else { "" });
+                write_json(decode_any_value(value)?, remaining_depth, out, base64)
+            })?;
             out.push(']');
         }
         AnyValueRef::Map(members) => {
-            let mut message = protobuf::ProtoFields(members);
             let remaining_depth = remaining_depth()?;
             // If a key is repeated, the last value wins.
-            let mut sorted = BTreeMap::new();
-            while let Some((number, field)) = message.try_next()? {
-                if number == 1 {
-                    let (key, value) = decode_key_value(field.try_bytes(number)?)?;
-                    sorted.insert(key, value);
-                }
-            }
+            let mut sorted: BTreeMap<&str, &[u8]> = BTreeMap::new();
+            for_each_message::<WireError>(members, 1, |member| {
+                let (key, value) = decode_key_value(member)?;
+                sorted.insert(key, value);
+                Ok(())
+            })?;
 
             out.push('{');
             for (index, (key, value)) in sorted.into_iter().enumerate() {
