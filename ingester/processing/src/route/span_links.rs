@@ -31,7 +31,7 @@ impl ShardRouter {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue, any_value};
+    use opentelemetry_proto::tonic::common::v1::any_value;
     use opentelemetry_proto::tonic::resource::v1::Resource;
     use opentelemetry_proto::tonic::trace::v1::{Span, span::Link};
     use prost::Message;
@@ -41,6 +41,7 @@ mod tests {
     use super::*;
     use crate::config::TenantLimits;
     use crate::decode::DecodedRequest;
+    use crate::decode::otlp_builder::attribute;
 
     /// Returns a span of trace 1 with links to the traces in `links`.
     fn span(kind: i32, links: &[u8]) -> SpanRecord {
@@ -51,12 +52,7 @@ mod tests {
             links: links.iter().map(link).collect(),
             ..Span::default()
         };
-        let name = any_value::Value::StringValue("mail".to_owned());
-        let name = KeyValue {
-            key: "service.name".into(),
-            value: Some(AnyValue { value: Some(name) }),
-            ..KeyValue::default()
-        };
+        let name = attribute("service.name", any_value::Value::StringValue("mail".to_owned()));
         SpanRecord {
             trace_id: TraceId([1; 16]),
             span_id: [3; 8],
@@ -73,9 +69,8 @@ mod tests {
     #[test]
     fn consumer_without_span_metrics_has_no_receipts() {
         for (is_enabled, expected) in [(true, 1), (false, 0)] {
-            let value = Some(AnyValue { value: Some(any_value::Value::BoolValue(is_enabled)) });
-            let attribute = KeyValue { key: "tricord.span_metrics".into(), value, ..KeyValue::default() };
-            let resource = Resource { attributes: vec![attribute], ..Resource::default() };
+            let switch = attribute("tricord.span_metrics", any_value::Value::BoolValue(is_enabled));
+            let resource = Resource { attributes: vec![switch], ..Resource::default() };
             let consumer = SpanRecord { resource: resource.encode_to_vec().into(), ..span(5, &[2]) };
             assert_eq!(SpanLinkReceipt::from_span(&consumer).len(), expected);
         }

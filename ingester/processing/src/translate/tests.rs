@@ -18,6 +18,7 @@ use super::metrics::MetricTranslator;
 use super::{TranslationConfig, TranslationStrategy, translate};
 use crate::TenantLimits;
 use crate::decode::otlp::{OtlpSignal, build, to_protobuf};
+use crate::decode::otlp_builder::attribute;
 use crate::decode::{DecodeBudget, DecodedRequest};
 use crate::error::Error;
 use crate::label_cache::{LabelCache, SeriesKeyMode};
@@ -174,12 +175,7 @@ fn any_request() -> impl Strategy<Value = ExportMetricsServiceRequest> {
         .prop_map(|(scope, metrics, schema_url)| ScopeMetrics { scope, metrics, schema_url });
     let identity = prop::option::of((prop_oneof![Just("service.name"), Just("host.name")], "[a-z]{1,4}"));
     let resource = prop::option::of((pairs(3), identity).prop_map(|(mut attributes, identity)| {
-        let value = |text| Some(AnyValue { value: Some(Any::StringValue(text)) });
-        attributes.extend(identity.map(|(key, name)| KeyValue {
-            key: key.into(),
-            value: value(name),
-            ..KeyValue::default()
-        }));
+        attributes.extend(identity.map(|(key, name)| attribute(key, Any::StringValue(name))));
         Resource { attributes, ..Resource::default() }
     }));
     let resource_metrics = (resource, prop::collection::vec(scoped, 0..3), any_text()).prop_map(
@@ -303,15 +299,10 @@ fn series_with_colliding_names_hits_label_cache() {
 
 #[track_caller]
 fn check_label_cache_hit(second_key: &str) {
-    let pair = |key: &str, value| KeyValue {
-        key: key.into(),
-        value: Some(AnyValue { value: Some(value) }),
-        ..KeyValue::default()
-    };
     let point = |value: f64| NumberDataPoint {
         attributes: vec![
-            pair("http.method", Any::StringValue("GET".into())),
-            pair(second_key, Any::IntValue(200)),
+            attribute("http.method", Any::StringValue("GET".into())),
+            attribute(second_key, Any::IntValue(200)),
         ],
         time_unix_nano: 60_000_000_000,
         value: Some(number_data_point::Value::AsDouble(value)),
@@ -321,7 +312,7 @@ fn check_label_cache_hit(second_key: &str) {
         let data = Data::Gauge(Gauge { data_points: vec![point(value)] });
         let metric = Metric { name: "up".into(), data: Some(data), ..Metric::default() };
         let resource = Resource {
-            attributes: vec![pair("service.name", Any::StringValue("shop".into()))],
+            attributes: vec![attribute("service.name", Any::StringValue("shop".into()))],
             ..Resource::default()
         };
         let scope_metrics = vec![ScopeMetrics { metrics: vec![metric], ..ScopeMetrics::default() }];

@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
+use opentelemetry_proto::tonic::common::v1::any_value::Value::IntValue;
 use opentelemetry_proto::tonic::trace::v1::Span;
 use prost::Message;
 use tricord_model::TraceId;
@@ -10,6 +11,7 @@ use tricord_model::protobuf::put;
 
 use super::*;
 use crate::decode::DecodeBudget;
+use crate::decode::otlp_builder::attribute;
 use crate::error::Error;
 
 const TRACE_JSON: &str = r#"{"resourceSpans":[{"resource":{"attributes":[
@@ -191,17 +193,10 @@ fn many_tiny_messages_exhaust_budget() {
 
 #[test]
 fn large_span_request_fits_default_budget() {
-    let attribute = |index: usize| opentelemetry_proto::tonic::common::v1::KeyValue {
-        key: format!("key.{index}"),
-        value: Some(opentelemetry_proto::tonic::common::v1::AnyValue {
-            value: Some(opentelemetry_proto::tonic::common::v1::any_value::Value::IntValue(index as i64)),
-        }),
-        ..Default::default()
-    };
     let span = Span {
         trace_id: vec![1; 16],
         span_id: vec![2; 8],
-        attributes: (0..10).map(attribute).collect(),
+        attributes: (0..10).map(|index| attribute(&format!("key.{index}"), IntValue(index))).collect(),
         ..Span::default()
     };
     let mut request =
