@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use tricord_model::span_edit::SpanEdit;
-use tricord_model::{SpanRecord, TraceId};
+use tricord_model::{SpanRecord, TraceId, named_enum};
 
 use super::capture::parent_id;
 use crate::repair::INFERRED_PARENT;
@@ -11,24 +11,15 @@ use crate::repair::INFERRED_PARENT;
 /// Ends a walk along the parents, which may form a cycle in stored spans.
 pub(super) const MAX_DEPTH: usize = 4096;
 
-/// The evidence for an inferred parent, strongest first.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum EdgeReason {
-    TcpSequence,
-    SyscallTraceId,
-    RequestId,
-    /// Both spans received the same trace header.
-    TraceHeader,
-}
-
-impl EdgeReason {
-    fn name(self) -> &'static str {
-        match self {
-            Self::TcpSequence => "tcp_sequence",
-            Self::SyscallTraceId => "syscall_trace_id",
-            Self::RequestId => "request_id",
-            Self::TraceHeader => "trace_header",
-        }
+named_enum! {
+    /// The evidence for an inferred parent, strongest first.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+    pub(super) enum EdgeReason {
+        TcpSequence = "tcp_sequence",
+        SyscallTraceId = "syscall_trace_id",
+        RequestId = "request_id",
+        /// Both spans received the same trace header.
+        TraceHeader = "trace_header",
     }
 }
 
@@ -80,7 +71,7 @@ impl SpanForest {
             let mut edit = SpanEdit::default();
             if let (Some(parent), Some(reason)) = (parent, reason) {
                 edit.parent_id = Some(self.spans[parent].span_id);
-                edit.add_attribute(INFERRED_PARENT, reason.name());
+                edit.add_attribute(INFERRED_PARENT, reason.as_str());
             }
             let span = &mut self.spans[index];
             if reason.is_some() || span.trace_id != trace_id {
