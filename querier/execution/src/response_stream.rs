@@ -115,10 +115,8 @@ mod tests {
             start_ns: number,
             end_ns: number,
             resource: Bytes::from_static(b"r"),
-            resource_schema_url: String::new(),
-            scope: Bytes::new(),
-            scope_schema_url: String::new(),
             span: vec![number as u8; bytes].into(),
+            ..SpanRecord::default()
         }
     }
 

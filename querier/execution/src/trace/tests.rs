@@ -96,10 +96,9 @@ fn record(resource: &Resource, scope: Vec<u8>, span: &Span) -> SpanRecord {
         start_ns: span.start_time_unix_nano,
         end_ns: span.end_time_unix_nano,
         resource: resource.encode_to_vec().into(),
-        resource_schema_url: String::new(),
         scope: scope.into(),
-        scope_schema_url: String::new(),
         span: span.encode_to_vec().into(),
+        ..SpanRecord::default()
     }
 }
 

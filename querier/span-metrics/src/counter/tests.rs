@@ -1,6 +1,5 @@
 //! Tests for counting spans and service graph edges.
 
-use bytes::Bytes;
 use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue, any_value};
 use opentelemetry_proto::tonic::resource::v1::Resource;
 use opentelemetry_proto::tonic::trace::v1::{Span as OtlpSpan, Status, span::Link};
@@ -50,10 +49,8 @@ fn span(service: &str, kind: u8, id: u8, parent: u8, attrs: &[(&str, &str)]) -> 
         start_ns: 1_000_000_000,
         end_ns: 1_000_000_000 + u64::from(id) * 1_000_000,
         resource: resource.encode_to_vec().into(),
-        resource_schema_url: String::new(),
-        scope: Bytes::new(),
-        scope_schema_url: String::new(),
         span: otlp.encode_to_vec().into(),
+        ..SpanRecord::default()
     }
 }
 

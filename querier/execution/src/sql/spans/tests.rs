@@ -107,10 +107,8 @@ fn span(number: u64, is_head_sampled: bool) -> SpanRecord {
         start_ns,
         end_ns,
         resource: Resource { attributes, ..Resource::default() }.encode_to_vec().into(),
-        resource_schema_url: String::new(),
-        scope: Vec::new().into(),
-        scope_schema_url: String::new(),
         span: encoded.into(),
+        ..SpanRecord::default()
     }
 }
 

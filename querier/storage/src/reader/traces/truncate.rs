@@ -82,7 +82,6 @@ impl EarliestSpans {
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
     use tricord_model::TraceId;
 
     use super::*;
@@ -93,11 +92,8 @@ mod tests {
             span_id: number.to_be_bytes(),
             start_ns: number,
             end_ns: number,
-            resource: Bytes::new(),
-            resource_schema_url: String::new(),
-            scope: Bytes::new(),
-            scope_schema_url: String::new(),
             span: vec![7; 52 + (number % 3) as usize * 100].into(),
+            ..SpanRecord::default()
         }
     }
 

@@ -25,10 +25,8 @@ fn span(service: &str, name: &str, kind: u64, status: u64, start_ns: u64, durati
         start_ns,
         end_ns: start_ns + duration_ns,
         resource: Bytes::from(field(1, &[field(1, b"service.name"), value].concat())),
-        resource_schema_url: String::new(),
-        scope: Bytes::new(),
-        scope_schema_url: String::new(),
         span: message.into(),
+        ..SpanRecord::default()
     }
 }
 
