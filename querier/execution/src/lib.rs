@@ -21,6 +21,8 @@ mod response_stream;
 #[cfg(feature = "sql")]
 mod sql;
 mod task;
+#[cfg(test)]
+mod test_store;
 mod trace;
 mod workers;
 

@@ -7,10 +7,11 @@ use tempfile::TempDir;
 use tricord_fragment::{FragmentBody, QueryLimits};
 use tricord_logql::metric::{evaluate, pushed_aggregations};
 use tricord_model::logs::LogsWriter;
-use tricord_model::{BatchView, BatchWriter, DeletionSpec, Epoch, LogRow, Matcher, ShardId, Tenant};
-use tricord_storage::{Store, StoreConfig, ValidatedBatch, WalEntry};
+use tricord_model::{BatchWriter, DeletionSpec, Epoch, LogRow, Matcher, ShardId, Tenant};
+use tricord_storage::Store;
 
 use super::*;
+use crate::test_store;
 
 const SHARD: ShardId = ShardId(0);
 /// The first timestamp, two minutes before the end of a window.
@@ -83,17 +84,9 @@ struct TestStore {
 impl TestStore {
     fn new() -> Self {
         let dir = tempfile::tempdir().unwrap();
-        let store = Store::open(StoreConfig::new(dir.path().join("store")), &|_| {}).unwrap();
-        store.create_shard(SHARD).unwrap();
+        let store = test_store::open(&dir, &[SHARD]);
         store.store_epoch(SHARD, Epoch(1)).unwrap();
         Self { store, _dir: dir }
-    }
-
-    fn commit(&self, batch: ValidatedBatch) {
-        let seq = self.store.position(SHARD).seq.next();
-        let entry = WalEntry { shard: SHARD, seq, epoch: Epoch(1), payload: batch.payload };
-        self.store.append(vec![entry]).blocking_recv().unwrap().unwrap();
-        self.store.commit(SHARD, seq);
     }
 
     fn write(&self, records: &[Record]) {
@@ -112,10 +105,7 @@ impl TestStore {
     fn write_chunk(&self, chunk: LogsWriter) {
         let mut batch = BatchWriter::default();
         batch.push_log_chunk(&chunk.finish());
-        let batch = batch.finish();
-        self.commit(
-            self.store.validate(SHARD, &Tenant::default(), BatchView::read(&batch).unwrap(), NOW_MS).unwrap(),
-        );
+        test_store::write(&self.store, SHARD, &batch.finish(), NOW_MS);
     }
 
     fn delete(&self, Record { service, word, time_ns, .. }: &Record) {
@@ -126,7 +116,8 @@ impl TestStore {
             log_query: Some(format!(r#"{{service_name="{service}"}} |= "{word}""#)),
             ..DeletionSpec::default()
         };
-        self.commit(self.store.validate_delete(SHARD, &Tenant::default(), &deletion).unwrap());
+        let validated = self.store.validate_delete(SHARD, &Tenant::default(), &deletion).unwrap();
+        test_store::commit(&self.store, SHARD, validated);
     }
 
     fn run(&self, body: FragmentBody) -> Result<PartialBody, Error> {

@@ -1,11 +1,12 @@
 //! Tests of aggregations and subqueries whose series are divided into partitions.
 
-use tricord_model::{BatchView, BatchWriter, Epoch, Sample, SeriesData, ShardId, Tenant};
+use tricord_model::{BatchWriter, Sample, SeriesData, ShardId, Tenant};
 use tricord_promql::aggregate::finish;
 use tricord_promql::ast::{AggregateOp, Grouping};
-use tricord_storage::{Store, StoreConfig, WalEntry};
+use tricord_storage::Store;
 
 use super::*;
+use crate::test_store;
 
 const START_MS: i64 = 1_728_000_000_000;
 const GRID: EvalGrid = EvalGrid { start_ms: START_MS + 60_000, end_ms: START_MS + 600_000, step_ms: 60_000 };
@@ -29,13 +30,7 @@ fn write(store: &Arc<Store>, seconds: std::ops::Range<i64>) {
         }
     }
 
-    let batch = writer.finish();
-    let validated =
-        store.validate(SHARD, &Tenant::default(), BatchView::read(&batch).unwrap(), GRID.end_ms).unwrap();
-    let seq = store.position(SHARD).seq.next();
-    let entry = WalEntry { shard: SHARD, seq, epoch: Epoch(1), payload: validated.payload };
-    store.append(vec![entry]).blocking_recv().unwrap().unwrap();
-    store.commit(SHARD, seq);
+    test_store::write(store, SHARD, &writer.finish(), GRID.end_ms);
 }
 
 /// Returns the printed result series of a fragment, and its statistics.
@@ -78,8 +73,7 @@ fn evaluate(
 #[test]
 fn partitions_hold_fewer_samples_and_change_neither_results_nor_explicit_limits() {
     let dir = tempfile::tempdir().unwrap();
-    let store = Store::open(StoreConfig::new(dir.path().join("store")), &|_| {}).unwrap();
-    store.create_shard(SHARD).unwrap();
+    let store = test_store::open(&dir, &[SHARD]);
     write(&store, 0..400);
     store.flush().unwrap();
     write(&store, 400..600);

@@ -4,14 +4,15 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
 use tricord_fragment::{Fragment, FragmentBody};
-use tricord_model::{BatchView, BatchWriter, Epoch, ShardId, Tenant};
+use tricord_model::{BatchWriter, ShardId, Tenant};
 use tricord_profile::{Frame, FrameDetail, ProfileId, ProfileType, SpanRef, SymbolInterner};
 use tricord_runtime::MemoryBudget;
-use tricord_storage::{Store, StoreConfig, WalEntry};
+use tricord_storage::Store;
 use tricord_wire::ErrorKind;
 
 use super::*;
 use crate::task::FragmentTask;
+use crate::test_store;
 
 const NOW_MS: i64 = 1_728_000_600_000;
 const SHARDS: [ShardId; 2] = [ShardId(0), ShardId(1)];
@@ -42,18 +43,11 @@ fn build_chunk(pod: &str, ages_ms: [u8; 2]) -> ProfileChunk {
 
 /// Opens a store in which each shard has one series with two profiles.
 fn open_store(dir: &tempfile::TempDir) -> Arc<Store> {
-    let store = Store::open(StoreConfig::new(dir.path().join("store")), &|_| {}).unwrap();
+    let store = test_store::open(dir, &SHARDS);
     for (shard, chunk) in SHARDS.into_iter().zip([build_chunk("a", [1, 4]), build_chunk("b", [3, 2])]) {
-        store.create_shard(shard).unwrap();
         let mut writer = BatchWriter::default();
         writer.push_profile_chunk(&chunk.encode());
-        let batch = writer.finish();
-        let validated =
-            store.validate(shard, &Tenant::default(), BatchView::read(&batch).unwrap(), NOW_MS).unwrap();
-        let seq = store.position(shard).seq.next();
-        let entry = WalEntry { shard, seq, epoch: Epoch(1), payload: validated.payload };
-        store.append(vec![entry]).blocking_recv().unwrap().unwrap();
-        store.commit(shard, seq);
+        test_store::write(&store, shard, &writer.finish(), NOW_MS);
     }
     store
 }

@@ -8,12 +8,13 @@ use opentelemetry_proto::tonic::resource::v1::Resource;
 use opentelemetry_proto::tonic::trace::v1::{Span, Status, span::Event};
 use prost::Message;
 use tricord_fragment::sql::{ScanCondition, StoredTable};
-use tricord_model::{Batch, BatchView, Epoch, ShardId, SpanRecord, Tenant};
+use tricord_model::{Batch, ShardId, SpanRecord, Tenant};
 use tricord_sql::datafusion::arrow::util::display::array_value_to_string;
 use tricord_sql::schema::{column_type, table_columns};
-use tricord_storage::{Store, StoreConfig, WalEntry};
+use tricord_storage::Store;
 
 use super::*;
+use crate::test_store;
 
 const SHARD: ShardId = ShardId(0);
 /// The start of a window.
@@ -114,19 +115,7 @@ fn span(number: u64, is_head_sampled: bool) -> SpanRecord {
 
 fn write(store: &Store, spans: &[SpanRecord]) {
     let batch = Batch { spans: spans.to_vec(), ..Batch::default() }.encode();
-    let now_ms = (START_NS / 1_000_000) as i64 + 1000;
-    let validated =
-        store.validate(SHARD, &Tenant::default(), BatchView::read(&batch).unwrap(), now_ms).unwrap();
-    let seq = store.position(SHARD).seq.next();
-    let entry = WalEntry { shard: SHARD, seq, epoch: Epoch(1), payload: validated.payload };
-    store.append(vec![entry]).blocking_recv().unwrap().unwrap();
-    store.commit(SHARD, seq);
-}
-
-fn open_store(dir: &tempfile::TempDir) -> Arc<Store> {
-    let store = Store::open(StoreConfig::new(dir.path().join("store")), &|_| {}).unwrap();
-    store.create_shard(SHARD).unwrap();
-    store
+    test_store::write(store, SHARD, &batch, (START_NS / 1_000_000) as i64 + 1000);
 }
 
 /// Runs a scan and keeps the rows that satisfy its conditions, which must be on its first column.
@@ -192,7 +181,7 @@ fn blocks_rollups_and_duplicates_give_the_same_rows_as_memory() {
     for is_head_sampled in [false, true] {
         let spans: Vec<SpanRecord> = (0..SPAN_COUNT).map(|number| span(number, is_head_sampled)).collect();
         let dirs = [tempfile::tempdir().unwrap(), tempfile::tempdir().unwrap()];
-        let (memory, mixed) = (open_store(&dirs[0]), open_store(&dirs[1]));
+        let (memory, mixed) = (test_store::open(&dirs[0], &[SHARD]), test_store::open(&dirs[1], &[SHARD]));
         write(&memory, &spans);
         for flushed in [&spans[..1400], &spans[1000..2500]] {
             write(&mixed, flushed);
@@ -211,7 +200,7 @@ fn blocks_rollups_and_duplicates_give_the_same_rows_as_memory() {
 #[test]
 fn counts_without_a_rollup_charge_their_spans_to_the_scan_limit() {
     let dir = tempfile::tempdir().unwrap();
-    let store = open_store(&dir);
+    let store = test_store::open(&dir, &[SHARD]);
     // The roll-up weights head-sampled spans, so SQL cannot use it.
     write(&store, &Vec::from_iter((0..SPAN_COUNT).map(|number| span(number, true))));
     store.flush().unwrap();

@@ -3,12 +3,13 @@
 use std::sync::Arc;
 
 use tricord_fragment::trace::TraceqlSeries;
-use tricord_model::{Batch, BatchView, Epoch, ShardId, Tenant};
-use tricord_storage::{Store, StoreConfig, StoreReader, ValidatedBatch, WalEntry};
+use tricord_model::{Batch, BatchView, ShardId, Tenant};
+use tricord_storage::{Store, StoreConfig, StoreReader};
 use tricord_traceql::metric::PartialSeries;
 
 use super::super::MetricQuery;
 use super::*;
+use crate::test_store;
 
 pub(super) const SHARD: ShardId = ShardId(0);
 pub(super) const WINDOW_S: u64 = 1800;
@@ -130,15 +131,7 @@ impl TestShard {
         let batch = BatchView::read(&batch).unwrap();
         let validated = self.store().validate(shard, &Tenant::default(), batch, now_ms).unwrap();
         assert_eq!(validated.counts.rejected_spans, 0);
-        self.append(shard, validated);
-    }
-
-    /// Appends an entry and commits it.
-    pub(super) fn append(&self, shard: ShardId, validated: ValidatedBatch) {
-        let seq = self.store().position(shard).seq.next();
-        let entry = WalEntry { shard, seq, epoch: Epoch(1), payload: validated.payload };
-        self.store().append(vec![entry]).blocking_recv().unwrap().unwrap();
-        self.store().commit(shard, seq);
+        test_store::commit(self.store(), shard, validated);
     }
 
     /// Runs a query with and without rollups, and asserts that the results are equal. Returns the read cost

@@ -10,6 +10,7 @@ use super::super::by_id;
 use super::super::sample::evaluate_rules;
 use super::rollup::{SHARD, T0, TestShard};
 use super::*;
+use crate::test_store;
 
 const NOW_MS: i64 = T0 as i64 * 1000;
 /// The midnight at which the first day starts.
@@ -54,7 +55,7 @@ fn sample(node: &TestShard, range: SamplingRange, default_keep: f64) {
     let change_seq = store.last_change_seq(SHARD, range).unwrap();
     let result = evaluate_rules(&node.reader(), &rules, to_ns(range), &AtomicBool::new(false)).unwrap();
     let validated = store.validate_sampling(SHARD, &tenant, (range, change_seq), result.decision.unwrap());
-    node.append(SHARD, validated.unwrap());
+    test_store::commit(node.store(), SHARD, validated.unwrap());
 }
 
 /// Returns the number of spans that a lookup finds, and whether it reports dropped spans.
@@ -124,7 +125,8 @@ fn traces_across_midnight_are_kept_or_dropped_whole() {
             pin_query: Some(r#"{ name = "op-2" }"#.to_owned()),
             ..DeletionSpec::default()
         };
-        node.append(SHARD, node.store().validate_delete(SHARD, &Tenant::default(), &pin).unwrap());
+        let validated = node.store().validate_delete(SHARD, &Tenant::default(), &pin).unwrap();
+        test_store::commit(node.store(), SHARD, validated);
         node.store().flush().unwrap();
         if seed > 0 {
             node.store().compact(NOW_MS, true, &|_| true).unwrap();
