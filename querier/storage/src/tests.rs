@@ -46,6 +46,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use tempfile::TempDir;
+use tricord_model::protobuf::put;
 use tricord_model::{
     Batch, BatchView, DeletionSpec, Epoch, Labels, Matcher, RetentionPolicy, Sample, Seq, SeriesBatch,
     SeriesPoints, ShardId, SpanRecord, Tenant, TraceId,
@@ -246,6 +247,19 @@ fn span(trace: u8, id: u8, start_ms: i64) -> SpanRecord {
         scope_schema_url: String::new(),
         span: Bytes::from(format!("span {trace} {id}")),
     }
+}
+
+/// Encodes a resource with string attributes.
+fn encode_resource(attributes: &[(&str, &str)]) -> Bytes {
+    let mut resource = Vec::new();
+    for (name, text) in attributes {
+        let (mut attribute, mut value) = (Vec::new(), Vec::new());
+        put::bytes(1, text.as_bytes(), &mut value);
+        put::bytes(1, name.as_bytes(), &mut attribute);
+        put::bytes(2, &value, &mut attribute);
+        put::bytes(1, &attribute, &mut resource);
+    }
+    resource.into()
 }
 
 fn floats(samples: &[Sample]) -> Vec<(i64, f64)> {

@@ -2,7 +2,6 @@
 //! without a catalog section must all give the same records.
 
 use tricord_fragment::catalog::{CatalogQuery, TimeBounds, bucket_number};
-use tricord_model::protobuf::put;
 use tricord_model::time_units::MINUTE_MS;
 use tricord_model::{ExpiredLogs, Signal};
 
@@ -38,15 +37,8 @@ fn job_series(metric: &str, job: &str, minutes: &[i64]) -> SeriesBatch {
 }
 
 fn service_span(service: &str, minute: i64) -> SpanRecord {
-    let mut resource = Vec::new();
-    for (name, text) in [("process.command", minute.to_string().as_str()), ("service.name", service)] {
-        let (mut attribute, mut value) = (Vec::new(), Vec::new());
-        put::bytes(1, text.as_bytes(), &mut value);
-        put::bytes(1, name.as_bytes(), &mut attribute);
-        put::bytes(2, &value, &mut attribute);
-        put::bytes(1, &attribute, &mut resource);
-    }
-    SpanRecord { resource: resource.into(), ..span(minute as u8, 1, time_ms(minute)) }
+    let resource = encode_resource(&[("process.command", minute.to_string().as_str()), ("service.name", service)]);
+    SpanRecord { resource, ..span(minute as u8, 1, time_ms(minute)) }
 }
 
 fn write_signals(node: &TestNode, shard: u32, name: &'static str, minutes: &[i64]) {

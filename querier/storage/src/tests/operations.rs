@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use tricord_model::protobuf::{self, put};
+use tricord_model::protobuf;
 
 use super::compaction::{DAY_START_MS, LATER_MS};
 use super::sampling::{SHARD, sample};
@@ -19,11 +19,6 @@ fn time_ns(offset_ms: i64) -> u64 {
 fn operation_span(trace: u8, service: &str, name: &str, offset_ms: i64) -> SpanRecord {
     let record =
         SpanRecord { span_id: time_ns(offset_ms).to_be_bytes(), ..span(trace, 0, DAY_START_MS + offset_ms) };
-    let field = |number, content: &[u8]| {
-        let mut encoded = Vec::new();
-        put::bytes(number, content, &mut encoded);
-        encoded
-    };
 
     let mut message = Vec::new();
     if !trace.is_multiple_of(3) {
@@ -35,8 +30,7 @@ fn operation_span(trace: u8, service: &str, name: &str, offset_ms: i64) -> SpanR
     put::fixed64(7, record.start_ns, &mut message);
     put::fixed64(8, record.end_ns, &mut message);
 
-    let attribute = [field(1, b"service.name"), field(2, &field(1, service.as_bytes()))].concat();
-    SpanRecord { resource: field(1, &attribute).into(), span: message.into(), ..record }
+    SpanRecord { resource: encode_resource(&[("service.name", service)]), span: message.into(), ..record }
 }
 
 fn write_spans(node: &TestNode, shard: u32, spans: impl IntoIterator<Item = SpanRecord>) {

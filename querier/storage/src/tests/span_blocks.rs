@@ -1,7 +1,6 @@
 //! Tests of the span blocks that flushes and compaction write, and of the rows that a scan selects from them.
 
 use tricord_model::encode_spans;
-use tricord_model::protobuf::put;
 
 use super::compaction::{DAY_START_MS, LATER_MS};
 use super::error_spans::{read_error_spans, write_traces_with_errors};
@@ -221,16 +220,7 @@ fn flush_in_slices_keeps_traces_intact() {
 }
 
 fn service_span(service: &str, trace: u8, id: u8) -> SpanRecord {
-    let mut value = Vec::new();
-    put::bytes(1, service.as_bytes(), &mut value);
-
-    let mut attribute = Vec::new();
-    put::bytes(1, b"service.name", &mut attribute);
-    put::bytes(2, &value, &mut attribute);
-
-    let mut resource = Vec::new();
-    put::bytes(1, &attribute, &mut resource);
-    SpanRecord { resource: resource.into(), ..named_span(trace, id, DAY_START_MS) }
+    SpanRecord { resource: encode_resource(&[("service.name", service)]), ..named_span(trace, id, DAY_START_MS) }
 }
 
 #[test]
