@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use tricord_logql::metric::EvalError as LogqlEvalError;
+use tricord_model::named_enum;
 use tricord_promql::eval::{ErrorKind as EvalKind, EvalError};
 use tricord_runtime::QueryMemoryError;
 use tricord_wire::ErrorKind as WireKind;
@@ -57,38 +58,17 @@ pub enum Error {
     Internal(String),
 }
 
-/// The values of `errorType` in the Prometheus API.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum ErrorKind {
-    /// `bad_data`
-    BadData,
-    /// `execution`
-    Execution,
-    /// `timeout`
-    Timeout,
-    /// `canceled`
-    Canceled,
-    /// `unavailable`
-    Unavailable,
-    /// `not_found`
-    NotFound,
-    /// `internal`
-    Internal,
-}
-
-impl ErrorKind {
-    /// Returns the value of the `errorType` field.
-    #[must_use]
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::BadData => "bad_data",
-            Self::Execution => "execution",
-            Self::Timeout => "timeout",
-            Self::Canceled => "canceled",
-            Self::Unavailable => "unavailable",
-            Self::NotFound => "not_found",
-            Self::Internal => "internal",
-        }
+named_enum! {
+    /// The values of `errorType` in the Prometheus API.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+    pub enum ErrorKind {
+        BadData = "bad_data",
+        Execution = "execution",
+        Timeout = "timeout",
+        Canceled = "canceled",
+        Unavailable = "unavailable",
+        NotFound = "not_found",
+        Internal = "internal",
     }
 }
 

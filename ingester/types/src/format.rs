@@ -1,25 +1,19 @@
 //! Identifies the contents of an OTLP request or a scrape response.
 
-/// The signal that an OTLP request carries.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
-pub enum OtlpSignal {
-    /// `ExportMetricsServiceRequest`.
-    Metrics,
-    /// `ExportTraceServiceRequest`.
-    Traces,
-    /// `ExportLogsServiceRequest`.
-    Logs,
-}
+use tricord_model::named_enum;
 
-impl OtlpSignal {
-    /// Returns the signal's name as used in URL paths and metric labels.
-    #[must_use]
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Metrics => "metrics",
-            Self::Traces => "traces",
-            Self::Logs => "logs",
-        }
+named_enum! {
+    /// The signal that an OTLP request carries.
+    ///
+    /// URL paths and metric labels use the names.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
+    pub enum OtlpSignal {
+        /// `ExportMetricsServiceRequest`.
+        Metrics = "metrics",
+        /// `ExportTraceServiceRequest`.
+        Traces = "traces",
+        /// `ExportLogsServiceRequest`.
+        Logs = "logs",
     }
 }
 

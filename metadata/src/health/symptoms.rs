@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use tricord_metadata_client::probes::{HISTORY_INTERVALS, OUTLIER_FACTOR, baseline_ms, highest_latency_ms};
-use tricord_model::NodeId;
+use tricord_model::{NodeId, named_enum};
 use tricord_routing::Demotion;
 use tricord_wire::proto::metadata::{HealthReport, ProbeResults};
 
@@ -21,41 +21,20 @@ const RECONNECT_INTERVALS: u64 = 3;
 const MAX_MAP_AGE_INTERVALS: u64 = 10;
 const MAX_DETAIL_CHARS: usize = 300;
 
-/// The kinds of faults, from the least to the most severe.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum FaultKind {
-    SlowNetwork,
-    SlowDisk,
-    Flapping,
-    Partitioned,
-    HungDisk,
-    FailedDisk,
+named_enum! {
+    /// The kinds of faults, from the least to the most severe.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+    pub(super) enum FaultKind {
+        SlowNetwork = "slow_network",
+        SlowDisk = "slow_disk",
+        Flapping = "flapping",
+        Partitioned = "partitioned",
+        HungDisk = "hung_disk",
+        FailedDisk = "failed_disk",
+    }
 }
 
 impl FaultKind {
-    fn name(self) -> &'static str {
-        match self {
-            Self::SlowNetwork => "slow_network",
-            Self::SlowDisk => "slow_disk",
-            Self::Flapping => "flapping",
-            Self::Partitioned => "partitioned",
-            Self::HungDisk => "hung_disk",
-            Self::FailedDisk => "failed_disk",
-        }
-    }
-
-    pub(super) fn from_name(name: &str) -> Option<Self> {
-        let all = [
-            Self::SlowNetwork,
-            Self::SlowDisk,
-            Self::Flapping,
-            Self::Partitioned,
-            Self::HungDisk,
-            Self::FailedDisk,
-        ];
-        all.into_iter().find(|kind| kind.name() == name)
-    }
-
     pub(super) fn stops_writes(self) -> bool {
         self >= Self::Partitioned
     }
@@ -77,7 +56,7 @@ pub(super) struct Symptom {
 impl Symptom {
     pub(super) fn to_demotion(&self) -> Demotion {
         Demotion {
-            reason: self.kind.name().to_owned(),
+            reason: self.kind.as_str().to_owned(),
             detail: self.detail.chars().take(MAX_DETAIL_CHARS).collect(),
         }
     }

@@ -89,7 +89,7 @@ impl ChatSender {
             );
         }
         validate_mentions(&config.mentions, format)?;
-        let default = |name: &str| call_template(&format!("{}.default.{name}", service.name()));
+        let default = |name: &str| call_template(&format!("{}.default.{name}", service.as_str()));
         let title = config.title.unwrap_or_else(|| default("title"));
         let default_text = if format == MessageFormat::WeComText { "plain_text" } else { "text" };
         let text = config.text.unwrap_or_else(|| default(default_text));
@@ -108,7 +108,7 @@ impl ChatSender {
     }
 
     pub(crate) fn rate_limiter(&self) -> Arc<RateLimiter> {
-        RateLimiter::shared(self.service.name(), &[self.endpoint.url()], self.service.rate_windows())
+        RateLimiter::shared(self.service.as_str(), &[self.endpoint.url()], self.service.rate_windows())
     }
 
     /// Returns the number of leading notifications that fit into one message.

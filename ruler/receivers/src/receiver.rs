@@ -159,7 +159,7 @@ fn build_integrations(
         for (index, config) in configs.into_iter().enumerate() {
             let send_resolved = config.send_resolved.unwrap_or(true);
             let sender = ChatSender::new(service, config, scope).map(Box::new);
-            add(service.name(), index, send_resolved, sender.map(IntegrationSender::Chat))?;
+            add(service.as_str(), index, send_resolved, sender.map(IntegrationSender::Chat))?;
         }
     }
     for (index, config) in others.services.into_iter().flat_map(|configs| configs.into_iter().enumerate()) {

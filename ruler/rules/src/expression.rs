@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use tricord_model::METRIC_NAME;
+use tricord_model::{METRIC_NAME, named_enum};
 use tricord_promql::ast::Expr;
 use tricord_promql::parser::{ParseError, ParserOptions};
 use tricord_traceql::ast::Body;
@@ -10,34 +10,18 @@ use tricord_traceql::value::Value;
 
 use crate::error::QueryError;
 
-/// The query language of a rule expression.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum QueryLanguage {
-    /// PromQL, for metrics.
-    PromQl,
-    /// LogQL, for logs.
-    LogQl,
-    /// TraceQL, for traces.
-    TraceQl,
-}
-
-impl QueryLanguage {
-    const ALL: [Self; 3] = [Self::PromQl, Self::LogQl, Self::TraceQl];
-
-    /// Returns the value of the `language` field in rule files.
-    #[must_use]
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::PromQl => "promql",
-            Self::LogQl => "logql",
-            Self::TraceQl => "traceql",
-        }
-    }
-
-    /// Parses the value of the `language` field.
-    #[must_use]
-    pub fn from_name(name: &str) -> Option<Self> {
-        Self::ALL.into_iter().find(|language| language.as_str() == name)
+named_enum! {
+    /// The query language of a rule expression.
+    ///
+    /// The names are the values of the `language` field in rule files.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+    pub enum QueryLanguage {
+        /// PromQL, for metrics.
+        PromQl = "promql",
+        /// LogQL, for logs.
+        LogQl = "logql",
+        /// TraceQL, for traces.
+        TraceQl = "traceql",
     }
 }
 

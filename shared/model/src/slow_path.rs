@@ -4,30 +4,24 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use crate::named_enum;
+
 static COUNTS: [AtomicU64; SlowPath::ALL.len()] = [const { AtomicU64::new(0) }; SlowPath::ALL.len()];
 
-/// A fallback that gives the same results as the usual path, at a much higher cost.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SlowPath {
-    /// A span was written to a block without columns.
-    VerbatimSpan,
-    /// The labels of a series were parsed and validated, and the label cache cannot hold them.
-    UncachedLabels,
+named_enum! {
+    /// A fallback that gives the same results as the usual path, at a much higher cost.
+    ///
+    /// The names are the values of the metric's label `path`.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    pub enum SlowPath {
+        /// A span was written to a block without columns.
+        VerbatimSpan = "verbatim_span",
+        /// The labels of a series were parsed and validated, and the label cache cannot hold them.
+        UncachedLabels = "uncached_labels",
+    }
 }
 
 impl SlowPath {
-    /// All slow paths.
-    pub const ALL: [Self; 2] = [Self::VerbatimSpan, Self::UncachedLabels];
-
-    /// Returns the value of the metric's label `path`.
-    #[must_use]
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::VerbatimSpan => "verbatim_span",
-            Self::UncachedLabels => "uncached_labels",
-        }
-    }
-
     /// Counts one item.
     pub fn count(self) {
         COUNTS[self as usize].fetch_add(1, Ordering::Relaxed);

@@ -1,27 +1,22 @@
 //! The kinds of objects that are loaded.
 
 use tricord_discovery::ObjectIdentity;
+use tricord_model::named_enum;
 
-/// A custom resource of the Prometheus Operator.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum ObjectKind {
-    /// Scrapes the endpoints of services.
-    ServiceMonitor,
-    /// Scrapes pods.
-    PodMonitor,
-    /// Defines rule groups.
-    PrometheusRule,
+named_enum! {
+    /// A custom resource of the Prometheus Operator.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+    pub enum ObjectKind {
+        /// Scrapes the endpoints of services.
+        ServiceMonitor = "ServiceMonitor",
+        /// Scrapes pods.
+        PodMonitor = "PodMonitor",
+        /// Defines rule groups.
+        PrometheusRule = "PrometheusRule",
+    }
 }
 
 impl ObjectKind {
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::ServiceMonitor => "ServiceMonitor",
-            Self::PodMonitor => "PodMonitor",
-            Self::PrometheusRule => "PrometheusRule",
-        }
-    }
-
     /// Returns the ID of an object, which starts the names of its scrape pools and is the file of its rule groups.
     pub(crate) fn object_id(self, object: &ObjectIdentity) -> String {
         let prefix = match self {

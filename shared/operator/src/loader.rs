@@ -244,7 +244,7 @@ fn translate(
 
     match kind {
         ObjectKind::PrometheusRule => {
-            Ok(vec![format!(r#"{{"kind": "{}", "spec": {}}}"#, kind.name(), object.spec)])
+            Ok(vec![format!(r#"{{"kind": "{}", "spec": {}}}"#, kind.as_str(), object.spec)])
         }
         _ => monitor::translate(kind, object, resolver),
     }

@@ -83,7 +83,7 @@ fn check_supported_fields(kind: ObjectKind, spec: &MonitorSpec) -> Result<()> {
         ],
     };
     match foreign_fields.into_iter().find(|(_, is_set)| *is_set) {
-        Some((field, _)) => reject(format!("a {} has no field {field}", kind.name())),
+        Some((field, _)) => reject(format!("a {} has no field {field}", kind.as_str())),
         None => Ok(()),
     }
 }

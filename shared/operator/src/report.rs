@@ -90,9 +90,9 @@ impl Reporter {
                 None => ("has unknown fields, which are ignored", shorten(&ignored_fields.join(", "))),
             };
 
-            let problem = format!("{} {namespace}/{name} {state}: {reason}", kind.name());
+            let problem = format!("{} {namespace}/{name} {state}: {reason}", kind.as_str());
             if !self.logged.contains(&problem) {
-                tracing::warn!(kind = kind.name(), namespace, name, reason, "an operator object {state}");
+                tracing::warn!(kind = kind.as_str(), namespace, name, reason, "an operator object {state}");
             }
             problems.push(problem);
         }
@@ -113,7 +113,7 @@ impl Reporter {
                     outcome.kind == *kind && outcome.rejection.is_some() == is_rejected
                 };
                 let count = outcomes.iter().filter(matches).count();
-                self.objects.get_or_create(&ObjectLabels { kind: kind.name(), state }).set(count as i64);
+                self.objects.get_or_create(&ObjectLabels { kind: kind.as_str(), state }).set(count as i64);
             }
         }
 

@@ -58,7 +58,7 @@ impl Watches {
         for kind in kinds {
             for scope in &scopes {
                 objects
-                    .push((*kind, watcher.watch(collection_path(scope, kind.name()), &config.selector, "")));
+                    .push((*kind, watcher.watch(collection_path(scope, kind.as_str()), &config.selector, "")));
             }
         }
 
@@ -134,7 +134,7 @@ impl Watches {
 
     /// Returns the kind of each watch, with its error if it is failing.
     pub(crate) fn errors(&self) -> Vec<(&'static str, Option<String>)> {
-        let objects = self.objects.iter().map(|(kind, watch)| (kind.name(), watch.error()));
+        let objects = self.objects.iter().map(|(kind, watch)| (kind.as_str(), watch.error()));
         let namespaces = self.namespaces.iter().map(|watch| ("Namespace", watch.error()));
         let data = self.data.iter().map(|((kind, _), watch)| (kind.name(), watch.error()));
         objects.chain(namespaces).chain(data).collect()

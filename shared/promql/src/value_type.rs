@@ -1,16 +1,22 @@
 //! The four types of PromQL expressions.
 
-/// The type of an expression.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum ValueType {
-    /// A number at each step.
-    Scalar,
-    /// A string.
-    String,
-    /// A value per series at each step.
-    Vector,
-    /// A range of samples per series at each step.
-    Matrix,
+use tricord_model::named_enum;
+
+named_enum! {
+    /// The type of an expression.
+    ///
+    /// The HTTP API uses the names.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+    pub enum ValueType {
+        /// A number at each step.
+        Scalar = "scalar",
+        /// A string.
+        String = "string",
+        /// A value per series at each step.
+        Vector = "vector",
+        /// A range of samples per series at each step.
+        Matrix = "matrix",
+    }
 }
 
 impl ValueType {
@@ -22,17 +28,6 @@ impl ValueType {
             Self::String => "string",
             Self::Vector => "instant vector",
             Self::Matrix => "range vector",
-        }
-    }
-
-    /// Returns the name that the HTTP API uses.
-    #[must_use]
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Scalar => "scalar",
-            Self::String => "string",
-            Self::Vector => "vector",
-            Self::Matrix => "matrix",
         }
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use tricord_model::{Epoch, NodeId, Seq, ShardId};
+use tricord_model::{Epoch, NodeId, Seq, ShardId, named_enum};
 
 use crate::follower::FollowerState;
 use crate::handover::{PriorLeases, SteppedDownPrimary};
@@ -119,32 +119,20 @@ pub struct BootState {
     pub epoch_lookup: Box<dyn EpochLookup>,
 }
 
-/// A replica's current role, as shown in status reports.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum ReplicaRole {
-    /// Orders writes and serves queries.
-    Primary,
-    /// A new primary that serves once it has reconciled its followers and older leases have expired.
-    Reconciling,
-    /// An in-sync replica that stores the primary's entries.
-    Follower,
-    /// A replica that is catching up.
-    Joining,
-    /// Must not serve, because the configuration is unknown or does not include this replica.
-    Fenced,
-}
-
-impl ReplicaRole {
-    /// Returns the role's name, as shown in status reports.
-    #[must_use]
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Primary => "primary",
-            Self::Reconciling => "reconciling",
-            Self::Follower => "follower",
-            Self::Joining => "joining",
-            Self::Fenced => "fenced",
-        }
+named_enum! {
+    /// A replica's current role, as shown in status reports.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    pub enum ReplicaRole {
+        /// Orders writes and serves queries.
+        Primary = "primary",
+        /// A new primary that serves once it has reconciled its followers and older leases have expired.
+        Reconciling = "reconciling",
+        /// An in-sync replica that stores the primary's entries.
+        Follower = "follower",
+        /// A replica that is catching up.
+        Joining = "joining",
+        /// Must not serve, because the configuration is unknown or does not include this replica.
+        Fenced = "fenced",
     }
 }
 

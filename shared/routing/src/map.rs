@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
-use tricord_model::{Epoch, NodeId, ShardId, Tenant, TenantOverrides, TokenCredentials};
+use tricord_model::{Epoch, NodeId, ShardId, Tenant, TenantOverrides, TokenCredentials, named_enum};
 
 use crate::{FORMAT_LEVEL, TenantDeletion, TenantDeletions};
 
@@ -21,41 +21,23 @@ pub fn group_generation(version: u64) -> u64 {
     version / VERSIONS_PER_GROUP
 }
 
-/// The role of a process.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub enum NodeRole {
-    /// Member of the metadata Raft group.
-    Metadata,
-    /// Data node.
-    Querier,
-    /// Receives writes.
-    Ingester,
-    /// Serves queries.
-    Proxy,
-    /// All roles in one process.
-    All,
-}
-
-impl NodeRole {
-    /// Returns the role's name, which is also its subcommand.
-    #[must_use]
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Metadata => "metadata",
-            Self::Querier => "querier",
-            Self::Ingester => "ingester",
-            Self::Proxy => "proxy",
-            Self::All => "all",
-        }
-    }
-
-    /// Parses a role name.
-    #[must_use]
-    pub fn from_name(name: &str) -> Option<Self> {
-        [Self::Metadata, Self::Querier, Self::Ingester, Self::Proxy, Self::All]
-            .into_iter()
-            .find(|role| role.as_str() == name)
+named_enum! {
+    /// The role of a process.
+    ///
+    /// The name of a role is also its subcommand.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+    #[serde(rename_all = "lowercase")]
+    pub enum NodeRole {
+        /// Member of the metadata Raft group.
+        Metadata = "metadata",
+        /// Data node.
+        Querier = "querier",
+        /// Receives writes.
+        Ingester = "ingester",
+        /// Serves queries.
+        Proxy = "proxy",
+        /// All roles in one process.
+        All = "all",
     }
 }
 

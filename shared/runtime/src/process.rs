@@ -66,7 +66,7 @@ impl Collector for ProcessCollector {
         let mut slow_paths =
             encoder.encode_descriptor("tricord_slow_path", help, None, MetricType::Counter)?;
         for path in SlowPath::ALL {
-            ConstCounter::new(path.total()).encode(slow_paths.encode_family(&[("path", path.name())])?)?;
+            ConstCounter::new(path.total()).encode(slow_paths.encode_family(&[("path", path.as_str())])?)?;
         }
 
         let cpu = ConstCounter::new(platform::process_cpu_time().as_secs_f64());

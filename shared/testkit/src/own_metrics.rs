@@ -73,7 +73,7 @@ fn find_value(metrics: &str, series: &str) -> Result<f64> {
 
 fn ensure_slow_path_counts_are_zero(metrics: &str) -> Result<()> {
     for path in SlowPath::ALL {
-        let series = format!("tricord_slow_path_total{{path=\"{}\"}}", path.name());
+        let series = format!("tricord_slow_path_total{{path=\"{}\"}}", path.as_str());
         let count = find_value(metrics, &series)?;
         ensure!(count == 0.0, "{series} is {count}");
     }

@@ -3,6 +3,7 @@
 use http::HeaderValue;
 use serde::Deserialize;
 use tricord_ingest_types::ExpositionFormat;
+use tricord_model::named_enum;
 
 use super::ValidationError;
 
@@ -67,16 +68,18 @@ pub(super) enum NameValidation {
     Legacy,
 }
 
-/// The value of `metric_name_escaping_scheme`: how a target should write names outside the legacy character
-/// set.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(super) enum NameEscaping {
-    #[serde(rename = "allow-utf-8")]
-    AllowUtf8,
-    Underscores,
-    Dots,
-    Values,
+named_enum! {
+    /// The value of `metric_name_escaping_scheme`: how a target should write names outside the legacy
+    /// character set.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
+    #[serde(rename_all = "lowercase")]
+    pub(super) enum NameEscaping {
+        #[serde(rename = "allow-utf-8")]
+        AllowUtf8 = "allow-utf-8",
+        Underscores = "underscores",
+        Dots = "dots",
+        Values = "values",
+    }
 }
 
 impl NameEscaping {
@@ -93,15 +96,6 @@ impl NameEscaping {
             (Some(escaping), _) => Ok(escaping),
             (None, true) => Ok(Self::Underscores),
             (None, false) => Ok(Self::AllowUtf8),
-        }
-    }
-
-    fn as_str(self) -> &'static str {
-        match self {
-            Self::AllowUtf8 => "allow-utf-8",
-            Self::Underscores => "underscores",
-            Self::Dots => "dots",
-            Self::Values => "values",
         }
     }
 }

@@ -7,6 +7,7 @@ use base64::engine::general_purpose::STANDARD;
 use hmac::{Hmac, Mac};
 use serde_json::Value;
 use sha2::Sha256;
+use tricord_model::named_enum;
 
 use crate::endpoint::BodyCheck;
 use crate::error::DeliveryError;
@@ -20,24 +21,19 @@ const WECOM_BLOCK_DURATION: Duration = Duration::from_secs(60);
 /// The code of DingTalk and WeCom for "system busy".
 const BUSY: i64 = -1;
 
-/// A chat service with group bots.
-#[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ChatService {
-    DingTalk,
-    WeCom,
-    Feishu,
+named_enum! {
+    /// A chat service with group bots.
+    ///
+    /// The configuration uses the names.
+    #[derive(Clone, Copy, PartialEq, Eq)]
+    pub(crate) enum ChatService {
+        DingTalk = "dingtalk",
+        WeCom = "wecom",
+        Feishu = "feishu",
+    }
 }
 
 impl ChatService {
-    /// Returns the name as it appears in the configuration.
-    pub(crate) fn name(self) -> &'static str {
-        match self {
-            Self::DingTalk => "dingtalk",
-            Self::WeCom => "wecom",
-            Self::Feishu => "feishu",
-        }
-    }
-
     pub(super) fn rate_windows(self) -> &'static [RateWindow] {
         match self {
             Self::DingTalk | Self::WeCom => DINGTALK_AND_WECOM_WINDOWS,

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use tricord_model::{Labels, METRIC_NAME, SampleValue};
+use tricord_model::{Labels, METRIC_NAME, SampleValue, named_enum};
 
 use super::RuleFailure;
 use super::outage::OutageEffect;
@@ -24,26 +24,18 @@ pub(crate) const ALERT_STATE_LABEL: &str = "alertstate";
 /// How long a resolved alert is retained and resent, in case a notification was lost.
 pub(super) const RESOLVED_RETENTION_MS: i64 = 15 * 60_000;
 
-/// The lifecycle state of an alert.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum AlertState {
-    /// The alert fired and has been resolved.
-    Inactive,
-    /// The series is present, but for less than the rule's `for` duration.
-    Pending,
-    /// The alert is firing.
-    Firing,
-}
-
-impl AlertState {
-    /// Returns the value of the `alertstate` label.
-    #[must_use]
-    pub fn as_str(self) -> &'static str {
-        match self {
-            Self::Inactive => "inactive",
-            Self::Pending => "pending",
-            Self::Firing => "firing",
-        }
+named_enum! {
+    /// The lifecycle state of an alert.
+    ///
+    /// The names are the values of the `alertstate` label.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+    pub enum AlertState {
+        /// The alert fired and has been resolved.
+        Inactive = "inactive",
+        /// The series is present, but for less than the rule's `for` duration.
+        Pending = "pending",
+        /// The alert is firing.
+        Firing = "firing",
     }
 }
 
