@@ -57,10 +57,9 @@ fn span() -> SpanRecord {
         end_ns: NOW_MS as u64 * 1_000_000 + 500,
         // The service is named `a` and the span is named `pay`.
         resource: Bytes::from_static(b"\x0a\x13\x0a\x0cservice.name\x12\x03\x0a\x01a"),
-        resource_schema_url: String::new(),
-        scope: Bytes::new(),
         scope_schema_url: "x".to_owned(),
         span: Bytes::from_static(b"\x2a\x03pay"),
+        ..SpanRecord::default()
     }
 }
 

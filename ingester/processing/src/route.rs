@@ -419,11 +419,8 @@ mod tests {
             span_id: [id; 8],
             start_ns: 1,
             end_ns: 2,
-            resource: Bytes::new(),
-            resource_schema_url: String::new(),
-            scope: Bytes::new(),
-            scope_schema_url: String::new(),
             span: Bytes::from_static(b"s"),
+            ..SpanRecord::default()
         };
         let batch = Batch {
             series: (0..100).map(|i| series(&i.to_string(), 2)).collect(),

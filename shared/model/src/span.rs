@@ -87,10 +87,7 @@ impl SpanRecord {
             start_ns: input.u64()?,
             end_ns: input.u64()?,
             span: make_bytes(input.bytes()?),
-            resource: Bytes::new(),
-            resource_schema_url: String::new(),
-            scope: Bytes::new(),
-            scope_schema_url: String::new(),
+            ..Self::default()
         })
     }
 }

@@ -114,10 +114,9 @@ impl<'a> SpanCollector<'a> {
             start_ns,
             end_ns,
             resource,
-            resource_schema_url: String::new(),
             scope,
-            scope_schema_url: String::new(),
             span: span.into(),
+            ..SpanRecord::default()
         });
         Ok(())
     }

@@ -30,7 +30,6 @@ impl ShardRouter {
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
     use opentelemetry_proto::tonic::common::v1::any_value;
     use opentelemetry_proto::tonic::resource::v1::Resource;
     use opentelemetry_proto::tonic::trace::v1::{Span, span::Link};
@@ -59,10 +58,8 @@ mod tests {
             start_ns: 5,
             end_ns: 7,
             resource: Resource { attributes: vec![name], ..Resource::default() }.encode_to_vec().into(),
-            resource_schema_url: String::new(),
-            scope: Bytes::new(),
-            scope_schema_url: String::new(),
             span: proto_span.encode_to_vec().into(),
+            ..SpanRecord::default()
         }
     }
 

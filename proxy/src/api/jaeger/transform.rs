@@ -40,10 +40,9 @@ fn group_by_trace(data: TracesData) -> Result<Vec<JaegerTrace>, Error> {
                     start_ns: span.start_time_unix_nano,
                     end_ns: span.end_time_unix_nano,
                     resource: resource.clone(),
-                    resource_schema_url: String::new(),
                     scope: scope.clone(),
-                    scope_schema_url: String::new(),
                     span: span.encode_to_vec().into(),
+                    ..SpanRecord::default()
                 });
             }
         }
