@@ -125,7 +125,7 @@ impl QueryTags {
             if signal != Signal::Traces
                 && let Some((entry, field)) = find_ambiguous_key(&entries, is_selected, &columns, range)
             {
-                let field = field.name();
+                let field = field.as_str();
                 local_context
                     .warn(format!("the {field} of data such as {} {AMBIGUOUS_KEY_WARNING}", entry.labels));
             }

@@ -11,7 +11,7 @@ const MAX_MATCHER_VALUES: usize = 1024;
 pub fn label_name(column: &ScanColumn) -> Option<&str> {
     match column {
         ScanColumn::Table(TableColumn::Name) => Some(METRIC_NAME),
-        ScanColumn::Table(column @ (TableColumn::Job | TableColumn::Instance)) => Some(column.name()),
+        ScanColumn::Table(column @ (TableColumn::Job | TableColumn::Instance)) => Some(column.as_str()),
         ScanColumn::Member(TableColumn::Labels, name) if name != METRIC_NAME => Some(name.as_str()),
         _ => None,
     }

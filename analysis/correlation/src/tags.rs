@@ -46,7 +46,7 @@ const MAX_LISTED_KEYS: usize = 5;
 fn summarize(table: &TagTable) -> TagTableSummary {
     TagTableSummary {
         name: table.name.clone(),
-        key: table.key_fields.iter().map(|field| field.name().to_owned()).collect(),
+        key: table.key_fields.iter().map(|field| field.as_str().to_owned()).collect(),
         tags: table.tags.iter().map(|tag| format!("{TAG_PREFIX}{tag}")).collect(),
         row_count: table.rows.len(),
     }

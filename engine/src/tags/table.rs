@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use tricord_metadata_client::ETag;
 use tricord_model::codec::{CodecError, Reader, Writer};
+use tricord_model::named_enum;
 
 use crate::catalog::{CatalogQuery, ResourceIdentity};
 use crate::context::QueryContext;
@@ -19,37 +20,30 @@ const ENCODING_VERSION: u8 = 1;
 const CELL_BYTES: usize = 32;
 const ROW_BYTES: usize = 80;
 
-/// A field of a resource that a table can use in its key.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum KeyField {
-    /// The deployment environment.
-    Environment,
-    /// The service namespace.
-    Namespace,
-    /// The service name.
-    Service,
-    /// The service instance.
-    Instance,
-    /// The Kubernetes pod.
-    Pod,
-    /// The Kubernetes node or the host.
-    Node,
-    /// The service version.
-    Version,
+named_enum! {
+    /// A field of a resource that a table can use in its key.
+    ///
+    /// The names are those of the fields' columns. Stored tables contain them.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+    pub enum KeyField {
+        /// The deployment environment.
+        Environment = "environment",
+        /// The service namespace.
+        Namespace = "namespace",
+        /// The service name.
+        Service = "service",
+        /// The service instance.
+        Instance = "instance",
+        /// The Kubernetes pod.
+        Pod = "pod",
+        /// The Kubernetes node or the host.
+        Node = "node",
+        /// The service version.
+        Version = "version",
+    }
 }
 
 impl KeyField {
-    /// All fields, in ascending order.
-    pub const ALL: [Self; 7] = [
-        Self::Environment,
-        Self::Namespace,
-        Self::Service,
-        Self::Instance,
-        Self::Pod,
-        Self::Node,
-        Self::Version,
-    ];
-
     /// Returns the value of this field in `resource`.
     #[must_use]
     pub fn value(self, resource: &ResourceIdentity) -> &str {
@@ -61,20 +55,6 @@ impl KeyField {
             Self::Pod => &resource.pod,
             Self::Node => &resource.node,
             Self::Version => &resource.version,
-        }
-    }
-
-    /// Returns the name of the field's column. Stored tables contain these names.
-    #[must_use]
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Environment => "environment",
-            Self::Namespace => "namespace",
-            Self::Service => "service",
-            Self::Instance => "instance",
-            Self::Pod => "pod",
-            Self::Node => "node",
-            Self::Version => "version",
         }
     }
 }
@@ -142,7 +122,7 @@ impl TagTable {
         let mut bytes = vec![ENCODING_VERSION];
         let out = &mut Writer::new(&mut bytes);
         out.u64(self.key_fields.len() as u64);
-        self.key_fields.iter().for_each(|field| out.str(field.name()));
+        self.key_fields.iter().for_each(|field| out.str(field.as_str()));
         out.u64(self.tags.len() as u64);
         self.tags.iter().for_each(|tag| out.str(tag));
         out.u64(self.rows.len() as u64);
@@ -163,8 +143,7 @@ impl TagTable {
 
         let mut key_fields = Vec::new();
         for _ in 0..input.count(1)? {
-            let field_name = input.str()?;
-            let field = KeyField::ALL.into_iter().find(|field| field.name() == field_name);
+            let field = KeyField::from_name(input.str()?);
             key_fields.push(field.ok_or(CodecError::Invalid("unknown key field"))?);
         }
 

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tricord_model::codec::{CodecError, Reader, Writer};
+use tricord_model::named_enum;
 
 /// The part of a SQL query that runs on data nodes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -45,16 +46,20 @@ pub struct SqlRows {
     pub streams: Vec<Bytes>,
 }
 
-/// A table whose rows the data nodes read from storage.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum StoredTable {
-    /// One row per span.
-    Spans,
-    /// One row per log line.
-    Logs,
-    /// One row per sample, without stale markers.
-    Samples,
+named_enum! {
+    /// A table whose rows the data nodes read from storage.
+    ///
+    /// SQL uses the names.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+    #[serde(rename_all = "snake_case")]
+    pub enum StoredTable {
+        /// One row per span.
+        Spans = "spans",
+        /// One row per log line.
+        Logs = "logs",
+        /// One row per sample, without stale markers.
+        Samples = "samples",
+    }
 }
 
 /// Selects the rows and columns of a stored table.
@@ -92,60 +97,62 @@ pub enum ScanColumn {
     RowCount,
 }
 
-/// A column of a stored table. `tricord_sql::schema` lists the columns of each table with their types.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "snake_case")]
-pub enum TableColumn {
-    /// The timestamp of a line or sample, or the start of a span.
-    Time,
-    /// The time as an integer.
-    TimeNs,
-    /// The trace ID of a span or line, as lowercase hex digits.
-    TraceId,
-    /// The span ID of a span or line, as lowercase hex digits.
-    SpanId,
-    /// The parent's span ID, or NULL for a root span.
-    ParentSpanId,
-    /// The service of a span or line.
-    ServiceName,
-    /// The name of a span or metric.
-    Name,
-    /// The span kind, spelled as in TraceQL.
-    Kind,
-    /// The span status: `ok`, `error` or `unset`.
-    Status,
-    /// The message of the span status, or NULL if it is empty.
-    StatusMessage,
-    /// The duration of a span.
-    DurationNs,
-    /// The number of spans that a span represents after sampling.
-    Weight,
-    /// The attributes of a span.
-    Attributes,
-    /// The resource attributes of a span.
-    Resource,
-    /// The instrumentation scope of a span.
-    Scope,
-    /// The events of a span.
-    Events,
-    /// The links of a span.
-    Links,
-    /// The detected level of a line.
-    Level,
-    /// The text of a line.
-    Line,
-    /// The labels of a log stream, or those of a series without the metric name.
-    Labels,
-    /// The structured metadata of a line.
-    Metadata,
-    /// The `job` label of a series.
-    Job,
-    /// The `instance` label of a series.
-    Instance,
-    /// The value of a float sample, or NULL for a native histogram.
-    Value,
-    /// A native histogram, or NULL for a float sample.
-    Histogram,
+named_enum! {
+    /// A column of a stored table. `tricord_sql::schema` lists the columns of each table with their types.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, Serialize, Deserialize)]
+    #[serde(rename_all = "snake_case")]
+    pub enum TableColumn {
+        /// The timestamp of a line or sample, or the start of a span.
+        Time = "time",
+        /// The time as an integer.
+        TimeNs = "time_ns",
+        /// The trace ID of a span or line, as lowercase hex digits.
+        TraceId = "trace_id",
+        /// The span ID of a span or line, as lowercase hex digits.
+        SpanId = "span_id",
+        /// The parent's span ID, or NULL for a root span.
+        ParentSpanId = "parent_span_id",
+        /// The service of a span or line.
+        ServiceName = "service_name",
+        /// The name of a span or metric.
+        Name = "name",
+        /// The span kind, spelled as in TraceQL.
+        Kind = "kind",
+        /// The span status: `ok`, `error` or `unset`.
+        Status = "status",
+        /// The message of the span status, or NULL if it is empty.
+        StatusMessage = "status_message",
+        /// The duration of a span.
+        DurationNs = "duration_ns",
+        /// The number of spans that a span represents after sampling.
+        Weight = "weight",
+        /// The attributes of a span.
+        Attributes = "attributes",
+        /// The resource attributes of a span.
+        Resource = "resource",
+        /// The instrumentation scope of a span.
+        Scope = "scope",
+        /// The events of a span.
+        Events = "events",
+        /// The links of a span.
+        Links = "links",
+        /// The detected level of a line.
+        Level = "level",
+        /// The text of a line.
+        Line = "line",
+        /// The labels of a log stream, or those of a series without the metric name.
+        Labels = "labels",
+        /// The structured metadata of a line.
+        Metadata = "metadata",
+        /// The `job` label of a series.
+        Job = "job",
+        /// The `instance` label of a series.
+        Instance = "instance",
+        /// The value of a float sample, or NULL for a native histogram.
+        Value = "value",
+        /// A native histogram, or NULL for a float sample.
+        Histogram = "histogram",
+    }
 }
 
 /// A condition on one column of a scan. The column need not be one that the scan returns.
@@ -208,19 +215,6 @@ impl SqlRows {
 }
 
 impl StoredTable {
-    /// All stored tables.
-    pub const ALL: [Self; 3] = [Self::Spans, Self::Logs, Self::Samples];
-
-    /// Returns the table's name in SQL.
-    #[must_use]
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Spans => "spans",
-            Self::Logs => "logs",
-            Self::Samples => "samples",
-        }
-    }
-
     /// Returns the JSON column that has the cluster label in a federation.
     #[must_use]
     pub fn cluster_column(self) -> TableColumn {
@@ -241,45 +235,11 @@ impl TableScan {
     }
 }
 
-impl TableColumn {
-    /// Returns the column's name in SQL.
-    #[must_use]
-    pub fn name(self) -> &'static str {
-        match self {
-            Self::Time => "time",
-            Self::TimeNs => "time_ns",
-            Self::TraceId => "trace_id",
-            Self::SpanId => "span_id",
-            Self::ParentSpanId => "parent_span_id",
-            Self::ServiceName => "service_name",
-            Self::Name => "name",
-            Self::Kind => "kind",
-            Self::Status => "status",
-            Self::StatusMessage => "status_message",
-            Self::DurationNs => "duration_ns",
-            Self::Weight => "weight",
-            Self::Attributes => "attributes",
-            Self::Resource => "resource",
-            Self::Scope => "scope",
-            Self::Events => "events",
-            Self::Links => "links",
-            Self::Level => "level",
-            Self::Line => "line",
-            Self::Labels => "labels",
-            Self::Metadata => "metadata",
-            Self::Job => "job",
-            Self::Instance => "instance",
-            Self::Value => "value",
-            Self::Histogram => "histogram",
-        }
-    }
-}
-
 impl fmt::Display for ScanColumn {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Table(column) => f.write_str(column.name()),
-            Self::Member(column, key) => write!(f, "{}->>'{key}'", column.name()),
+            Self::Table(column) => f.write_str(column.as_str()),
+            Self::Member(column, key) => write!(f, "{}->>'{key}'", column.as_str()),
             Self::RowCount => f.write_str("row_count"),
         }
     }

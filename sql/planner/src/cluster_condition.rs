@@ -27,7 +27,7 @@ pub(crate) fn cluster_condition(
     let column = table.cluster_column();
     let is_excluded = |name: &str| {
         let mut conjuncts = filters.iter().flat_map(split_conjunction);
-        conjuncts.any(|filter| rejects_member(session, filter, column.name(), name).unwrap_or(false))
+        conjuncts.any(|filter| rejects_member(session, filter, column.as_str(), name).unwrap_or(false))
     };
 
     let names = context.members().map(|member| member.name.to_string());

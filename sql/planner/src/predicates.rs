@@ -58,7 +58,7 @@ pub(crate) fn exact_time_range(filter: &Expr, columns: &[&str]) -> Option<(i64, 
 /// Returns the [`text_conditions`] that apply to the columns of a stored table.
 pub(crate) fn scan_conditions(table: StoredTable, filters: &[Expr]) -> Vec<ScanCondition> {
     let resolve = |TextCondition { column, member, test }| {
-        let column = *table_columns(table).iter().find(|known| known.name() == column)?;
+        let column = *table_columns(table).iter().find(|known| known.as_str() == column)?;
         let column = match member {
             Some(key) => has_members(column).then_some(ScanColumn::Member(column, key))?,
             None => ScanColumn::Table(column),
@@ -72,7 +72,7 @@ pub(crate) fn scan_conditions(table: StoredTable, filters: &[Expr]) -> Vec<ScanC
 pub(crate) fn line_substrings(filters: &[Expr]) -> Vec<String> {
     let substrings = |filter: &Expr| match filter {
         Expr::Like(Like { negated: false, case_insensitive: true, escape_char: None, expr, pattern })
-            if expr.try_as_col()?.name == TableColumn::Line.name() =>
+            if expr.try_as_col()?.name == TableColumn::Line.as_str() =>
         {
             text_literal(pattern).map(like_substrings)
         }

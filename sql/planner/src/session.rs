@@ -66,8 +66,8 @@ pub(crate) async fn open(
     }
 
     let schema = MemorySchemaProvider::new();
-    for table in StoredTable::ALL {
-        schema.register_table(table.name().to_owned(), Arc::new(StoredTableProvider::new(table, scope)))?;
+    for &table in StoredTable::ALL {
+        schema.register_table(table.as_str().to_owned(), Arc::new(StoredTableProvider::new(table, scope)))?;
     }
     let (catalogs, catalog) = (MemoryCatalogProviderList::new(), MemoryCatalogProvider::new());
     catalog.register_schema("public", Arc::new(schema))?;

@@ -44,7 +44,7 @@ impl ColumnRole {
     /// Returns the header that [`ColumnRole::from_header`] maps to this role.
     pub(super) fn header(&self) -> String {
         match self {
-            Self::Key(field) => field.name().to_owned(),
+            Self::Key(field) => field.as_str().to_owned(),
             Self::Tag(tag) if Self::from_header(tag).as_ref() == Some(self) => tag.clone(),
             Self::Tag(tag) => format!("{TAG_PREFIX}{tag}"),
             Self::ValidFrom => "valid_from".to_owned(),

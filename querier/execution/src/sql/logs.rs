@@ -84,10 +84,10 @@ impl<'a> LogField<'a> {
     /// Returns `None` if the column is not a string column of the table.
     fn from_column(column: &'a ScanColumn) -> Option<Self> {
         Some(match column {
-            ScanColumn::Table(column @ TableColumn::ServiceName) => Self::Label(column.name()),
+            ScanColumn::Table(column @ TableColumn::ServiceName) => Self::Label(column.as_str()),
             ScanColumn::Table(TableColumn::Level) => Self::MetadataOrLabel(DETECTED_LEVEL),
             ScanColumn::Table(column @ (TableColumn::TraceId | TableColumn::SpanId)) => {
-                Self::MetadataOrLabel(column.name())
+                Self::MetadataOrLabel(column.as_str())
             }
             ScanColumn::Table(TableColumn::Labels) => Self::AllLabels,
             ScanColumn::Table(TableColumn::Metadata) => Self::AllMetadata,

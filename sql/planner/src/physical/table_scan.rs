@@ -115,7 +115,7 @@ impl DisplayAs for TableScanExec {
         let TableScan { table, columns, start_ns, end_ns, conditions, line_substrings, line_members } =
             &self.scan;
         let columns: Vec<String> = columns.iter().map(ToString::to_string).collect();
-        write!(f, "TableScanExec: {}, columns=[{}]", table.name(), columns.join(", "))?;
+        write!(f, "TableScanExec: {}, columns=[{}]", table.as_str(), columns.join(", "))?;
         if !line_members.is_empty() {
             write!(f, ", line_members={line_members:?}")?;
         }

@@ -60,7 +60,7 @@ async fn list_members(
     key: Option<String>,
 ) -> Result<MemberList> {
     let (name, (start_ns, end_ns)) = (arguments.text("table")?, arguments.range_ns()?);
-    let Some(table) = StoredTable::ALL.into_iter().find(|table| table.name() == name) else {
+    let Some(table) = StoredTable::from_name(&name) else {
         return Err(
             arguments.invalid("table", format!("expected 'spans', 'logs' or 'samples', got '{name}'"))
         );
