@@ -221,10 +221,7 @@ fn remote_write_seeds() -> Vec<Vec<u8>> {
         .with_sample(1_700_000_000_000, 1.0)
         .with_sample(1_700_000_015_000, f64::NAN);
     let plain = tricord_testkit::remote_write_body(&[floats]).unwrap();
-    vec![
-        decompress_snappy(&prompb::write_request_body(vec![series]).unwrap()),
-        decompress_snappy(&plain),
-    ]
+    vec![decompress_snappy(&prompb::write_request_body(vec![series]).unwrap()), decompress_snappy(&plain)]
 }
 
 fn remote_write_v2_seeds() -> Vec<Vec<u8>> {

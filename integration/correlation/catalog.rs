@@ -10,8 +10,8 @@ use tricord_testkit::{
 };
 
 use crate::BINARY;
-use crate::faults::run_tricord;
 use crate::faults::oracle::now_ms;
+use crate::faults::run_tricord;
 
 const GRAPH_TIMEOUT: Duration = Duration::from_secs(60);
 

@@ -217,10 +217,9 @@ async fn repeated_requests_record_one_change_for_one_tenant() -> Result<()> {
     assert_eq!(client.api(CHANGES, &form).await?, first);
     assert_eq!(client.get_data(CHANGES, &[("service", "pay")]).await?["changes"], json!([first]));
     assert_eq!(client.get_data(VERDICT, &form).await?["verdict"], "not_enough_data");
-    let lines = client.get_data("/loki/api/v1/query",
-        &[("query", r#"sum(count_over_time({tricord_event="change"}[1h]))"#)],
-    )
-    .await?;
+    let lines = client
+        .get_data("/loki/api/v1/query", &[("query", r#"sum(count_over_time({tricord_event="change"}[1h]))"#)])
+        .await?;
     ensure!(lines["result"][0]["value"][1] == "2", "{lines}");
     ensure!(list(&server.client().with_tenant("neighbor"), start_s).await?.is_empty());
     Ok(())

@@ -290,8 +290,9 @@ async fn ingests_zipkin_spans_with_shared_ids() -> Result<()> {
         response.text()
     );
     let otlp_client = TestClient::new(tricord.otlp_http());
-    let response =
-        otlp_client.post("/api/v2/spans", &[json, ("Content-Encoding", "gzip")], gzip(stock.to_string().as_bytes())?).await?;
+    let response = otlp_client
+        .post("/api/v2/spans", &[json, ("Content-Encoding", "gzip")], gzip(stock.to_string().as_bytes())?)
+        .await?;
     ensure!(response.status == 202 && response.text().is_empty(), "{} {}", response.status, response.text());
 
     let services = client.get_json("/jaeger/api/v3/services", &[]).await?;

@@ -333,7 +333,12 @@ fn group_key(name: &str) -> GroupKey {
     GroupKey { tenant: Tenant::default(), namespace: "file".to_owned(), name: name.to_owned() }
 }
 
-async fn evaluate_once(evaluator: &GroupEvaluator, state: &mut Arc<GroupState>, eval_ms: i64, is_stored: bool) {
+async fn evaluate_once(
+    evaluator: &GroupEvaluator,
+    state: &mut Arc<GroupState>,
+    eval_ms: i64,
+    is_stored: bool,
+) {
     let dependencies = RuleDependencies::from_group(state.group());
     let progress = &mut EvaluationProgress::default();
     evaluator.evaluate_once(state, &dependencies, eval_ms, is_stored, progress).await.unwrap();

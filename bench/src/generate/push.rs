@@ -130,7 +130,8 @@ struct PushBuilder {
 
 impl PushBuilder {
     fn finish(self) -> Result<EncodedPush> {
-        let streams = self.streams.into_values().map(|(labels, entries)| PushStream { labels, entries, hash: 0 });
+        let streams =
+            self.streams.into_values().map(|(labels, entries)| PushStream { labels, entries, hash: 0 });
         let request = PushRequest { streams: streams.collect() };
         let lines = request.streams.iter().map(|stream| stream.entries.len() as u64).sum();
         let body = prompb::snappy_compress(&request.encode_to_vec())?;

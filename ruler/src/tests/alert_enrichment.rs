@@ -81,7 +81,9 @@ async fn first_notification_names_the_cause_of_its_own_fault() {
         let fixture = Fixture::new(pending);
         let assignments = &mut IncidentAssignments::default();
         let time_ms = now_ms() - analysis_age_ms;
-        assert!(evaluate_and_notify_at(&fixture, &mut fixture.new_state(), assignments, time_ms).await.is_empty());
+        assert!(
+            evaluate_and_notify_at(&fixture, &mut fixture.new_state(), assignments, time_ms).await.is_empty()
+        );
         eventually("the analysis", || fixture.backend.has_ranked.load(Ordering::Relaxed)).await;
 
         let group = RuleGroup::parse(DOWN_ALERT_GROUP).unwrap();
@@ -113,8 +115,10 @@ async fn listed_alerts_get_their_service_and_current_incident() {
         owner: "Shop team".to_owned(),
         ..ServiceAnnotations::default()
     };
-    let Fixture { ruler, backend, .. } =
-        Fixture::with_config(&Config { services: vec![service], log_lines: 1, ..Config::default() }, DOWN_ALERT_GROUP);
+    let Fixture { ruler, backend, .. } = Fixture::with_config(
+        &Config { services: vec![service], log_lines: 1, ..Config::default() },
+        DOWN_ALERT_GROUP,
+    );
     let tenants = [Tenant::default()];
     let active_at = tricord_model::format_timestamp(now_ms() - 3_600_000);
     let mut alerts = [

@@ -57,8 +57,10 @@ impl Watches {
         let mut objects = Vec::new();
         for kind in kinds {
             for scope in &scopes {
-                objects
-                    .push((*kind, watcher.watch(collection_path(scope, kind.as_str()), &config.selector, "")));
+                objects.push((
+                    *kind,
+                    watcher.watch(collection_path(scope, kind.as_str()), &config.selector, ""),
+                ));
             }
         }
 

@@ -11,7 +11,9 @@ use tricord_api::client::prometheus::QueryResult;
 use tricord_api::routes::{ingestion, prometheus};
 use tricord_cli::client::{ApiClient, ClientOptions};
 use tricord_demo::{Exemplar, MetricFamily, MetricType, Series, ShowcaseBatch};
-use tricord_remote_write::{Exemplar as ProtoExemplar, Label, MetricMetadata, Sample, TimeSeries, WriteRequest};
+use tricord_remote_write::{
+    Exemplar as ProtoExemplar, Label, MetricMetadata, Sample, TimeSeries, WriteRequest,
+};
 use tricord_runtime::{Backoff, LogLimiter};
 
 use super::pprof::encode_push_request;

@@ -47,7 +47,8 @@ fn v1_decodes_all_fields() {
             vec![float_sample(7, 0.1), float_sample(-8, STALE_NAN)],
         )
     };
-    let metadata = pb::MetricMetadata { metric_type: 1, family: "m".into(), help: "helps".into(), unit: "s".into() };
+    let metadata =
+        pb::MetricMetadata { metric_type: 1, family: "m".into(), help: "helps".into(), unit: "s".into() };
     let decoded = decode_v1(&pb::WriteRequest { timeseries: vec![full], metadata: vec![metadata] });
     assert!(decoded.rejected.is_empty(), "{:?}", decoded.rejected);
     let series = &decoded.batch.series[0];

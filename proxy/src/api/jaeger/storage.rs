@@ -110,7 +110,9 @@ fn parse_search(request: pb::FindRequest) -> Result<TraceSearchRequest, Error> {
     let limit = resolve_limit("search_depth", u64::try_from(query.search_depth).unwrap_or(0))?;
     match &query.filter {
         Some(filter) => build_filter_search(filter, &criteria, range, limit),
-        None => Ok(TraceSearchRequest::Conditions(build_search_query(criteria.into_conditions()?, range, limit))),
+        None => {
+            Ok(TraceSearchRequest::Conditions(build_search_query(criteria.into_conditions()?, range, limit)))
+        }
     }
 }
 

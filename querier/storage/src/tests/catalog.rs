@@ -37,7 +37,8 @@ fn job_series(metric: &str, job: &str, minutes: &[i64]) -> SeriesBatch {
 }
 
 fn service_span(service: &str, minute: i64) -> SpanRecord {
-    let resource = encode_resource(&[("process.command", minute.to_string().as_str()), ("service.name", service)]);
+    let resource =
+        encode_resource(&[("process.command", minute.to_string().as_str()), ("service.name", service)]);
     SpanRecord { resource, ..span(minute as u8, 1, time_ms(minute)) }
 }
 

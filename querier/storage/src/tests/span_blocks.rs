@@ -220,7 +220,10 @@ fn flush_in_slices_keeps_traces_intact() {
 }
 
 fn service_span(service: &str, trace: u8, id: u8) -> SpanRecord {
-    SpanRecord { resource: encode_resource(&[("service.name", service)]), ..named_span(trace, id, DAY_START_MS) }
+    SpanRecord {
+        resource: encode_resource(&[("service.name", service)]),
+        ..named_span(trace, id, DAY_START_MS)
+    }
 }
 
 #[test]

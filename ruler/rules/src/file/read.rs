@@ -204,7 +204,8 @@ impl RuleFileParser {
             limit: u64::try_from(limit).unwrap_or_default(),
             source_tenants: self.reader.string_list(&fields, "source_tenants"),
             align_to_interval: self
-                .reader.boolean(&fields, "align_evaluation_time_on_interval")
+                .reader
+                .boolean(&fields, "align_evaluation_time_on_interval")
                 .unwrap_or_default(),
             language,
             labels: without_positions(&labels),

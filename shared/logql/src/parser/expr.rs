@@ -2,8 +2,8 @@
 
 use super::{ParseError, ParseResult, Parser, literal};
 use crate::ast::{
-    Binary, BinaryOp, Comparison, Expr, Grouping, LabelReplace, MetricExpr, RangeOp, Side,
-    VectorAggregation, VectorMatching, VectorOp,
+    Binary, BinaryOp, Comparison, Expr, Grouping, LabelReplace, MetricExpr, RangeOp, Side, VectorAggregation,
+    VectorMatching, VectorOp,
 };
 use crate::parser::lexer::TokenKind;
 

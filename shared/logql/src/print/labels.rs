@@ -2,8 +2,8 @@
 
 use std::fmt::{self, Display, Formatter};
 
-use tricord_model::duration::format_go_duration;
 use tricord_model::Matcher;
+use tricord_model::duration::format_go_duration;
 
 use super::quoted;
 use super::text::format_bytes;

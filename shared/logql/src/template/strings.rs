@@ -71,7 +71,9 @@ pub(super) static FUNCTIONS: &[Function] = &[
         Err(offset) => env.text_result(format!("illegal base64 data at input byte {offset}")),
     }),
     Function::new("urlencode", ONE_STRING, |env, args| env.text_result(escape::escape_query(args.text(0)))),
-    Function::new("urldecode", ONE_STRING, |env, args| env.text_result(escape::unescape_query(args.text(0))?)),
+    Function::new("urldecode", ONE_STRING, |env, args| {
+        env.text_result(escape::unescape_query(args.text(0))?)
+    }),
     Function::new("fromJson", ONE_STRING, |env, args| json::parse(args.text(0), &env.budget)),
     Function::variadic("default", &[ParameterType::Any], ParameterType::Any, |_, mut args| {
         let is_given = args.0.get(1).is_some_and(Value::is_true);

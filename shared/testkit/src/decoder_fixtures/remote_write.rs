@@ -3,7 +3,9 @@
 
 use prost::Message;
 
-pub use crate::prompb::{ExemplarV2, Histogram, MetadataV2, MetricMetadata, Sample, Span, TimeSeriesV2, WriteRequestV2};
+pub use crate::prompb::{
+    ExemplarV2, Histogram, MetadataV2, MetricMetadata, Sample, Span, TimeSeriesV2, WriteRequestV2,
+};
 
 #[derive(Clone, PartialEq, Message)]
 pub struct WriteRequest {
