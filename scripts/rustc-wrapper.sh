@@ -18,10 +18,8 @@ case " $* " in
 esac
 
 # LLVM's default threshold of 225 copies large functions into their callers, which takes about a sixth of the compile time. Functions
-# that are small, are marked #[inline] or have a single caller are still inlined. Level 1 has the higher threshold, because
-# rustc does not simplify its functions first.
+# that are small, are marked #[inline] or have a single caller are still inlined.
 case " $* " in
-    *" opt-level=1 "*) set -- "$@" -C llvm-args=-inline-threshold=75 ;;
     *" opt-level=2 "*) set -- "$@" -C llvm-args=-inline-threshold=50 ;;
 esac
 
