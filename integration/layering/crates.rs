@@ -281,8 +281,8 @@ const ROOT_SUBCRATES: &[(&str, &[&str])] = &[
 /// These crates never depend on each other.
 const ROLES: &[&str] = &["ingester", "querier", "proxy", "metadata", "ruler", "backup"];
 
-/// The root package and the fuzz targets may depend on any crate.
-const UNRESTRICTED: &[&str] = &["", "fuzz"];
+/// The root package, the fuzz targets and the simulation may depend on any crate.
+const UNRESTRICTED: &[&str] = &["", "fuzz", "simulation"];
 
 /// Returns the dependencies of a package outside its tests.
 fn dependencies(package: &serde_json::Value) -> impl Iterator<Item = &serde_json::Value> {

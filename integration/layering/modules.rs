@@ -135,7 +135,7 @@ fn modules_in_cycles(graph: &DependencyGraph) -> Vec<&str> {
 #[test]
 fn top_level_modules_have_no_import_cycles() {
     let mut failures = Vec::new();
-    for package in packages() {
+    for package in packages().into_iter().filter(|package| package["targets"][0]["kind"][0] != "test") {
         let name = short_name(&package);
         let graph = module_graph(Path::new(package["targets"][0]["src_path"].as_str().unwrap()));
         let cyclic = modules_in_cycles(&graph);

@@ -7,7 +7,7 @@
 //! This crate has no clock, randomness or I/O. Times are arguments, in milliseconds of the node's monotonic
 //! clock, and required side effects are returned as [`ReplicaAction`]s and verdicts. The code that performs
 //! them is called the driver. The data node is one driver, with real storage and networking. The simulator in
-//! `metadata/tests/simulation` is another, with the real placement logic and random faults.
+//! `metadata/simulation` is another, with the real placement logic and random faults.
 //!
 //! These rules protect acknowledged entries:
 //! - A replica stores an epoch before it responds under it ([`ShardStateMachine::on_epoch_stored`]), and
