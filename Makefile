@@ -149,7 +149,7 @@ lint: check-version ui-deps ruff-deps deps ## checks formatting, clippy (warning
 	$(UI_NPM) run lint
 	$(RUFF) format --check
 	$(RUFF) check
-	$(SHELLCHECK) scripts/build-plan.sh scripts/configure-cargo.sh scripts/*-wrapper.sh scripts/environment.sh scripts/test*.sh scripts/actionlint.sh scripts/check-version.sh deploy/packages/*.sh deploy/tests/kubernetes.sh deploy/tests/in-node.sh
+	$(SHELLCHECK) scripts/build-plan.sh scripts/configure-cargo.sh scripts/reuse-build.sh scripts/*-wrapper.sh scripts/environment.sh scripts/test*.sh scripts/actionlint.sh scripts/check-version.sh deploy/packages/*.sh deploy/tests/kubernetes.sh deploy/tests/in-node.sh
 	@scripts/actionlint.sh
 	cargo clippy --locked --workspace --all-targets -- -D warnings
 	@scripts/deny.sh
