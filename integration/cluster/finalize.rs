@@ -76,6 +76,37 @@ async fn upgrade_is_finalized_after_the_configured_running_time() -> Result<()> 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn tenant_with_data_moves_to_a_longer_class_only_after_finalization() -> Result<()> {
+    let dir = tempfile::tempdir()?;
+    let config = dir.path().join("config.yaml");
+    let (mut single, _) = start_from_archive(&archive_path(PREVIOUS_FORMAT), &config).await?;
+    let assign = |default_class: &str| {
+        let settings = format!(
+            "retention: 36500d\nretention_classes: {{long: 36500d, longer: 40000d}}\ningester:\n  limits:\n    tenants:\n      \
+             archive: {{retention_class: long}}\n      empty: {{retention_class: longer}}\n      \
+             default: {{retention_class: {default_class}}}\n"
+        );
+        std::fs::write(&config, settings)
+    };
+
+    single.terminate().await?;
+    assign("longer")?;
+    let error = format!("{:#}", single.restart().await.expect_err("0.3.0 would expire the data early"));
+    ensure!(error.contains("longer retention class for the tenant default until the upgrade"), "{error}");
+
+    // A tenant without data can have any class.
+    assign("default")?;
+    single.restart().await?;
+    wait_for_state(&single, "reversible", PREVIOUS_FORMAT).await?;
+    run_tricord(&["cluster", "finalize", "--metadata", single.rpc()]).await?;
+    wait_for_state(&single, "finalized", FINALIZED_FORMAT).await?;
+
+    single.terminate().await?;
+    assign("longer")?;
+    single.restart().await
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn new_installation_is_finalized() -> Result<()> {
     let single = SingleProcess::start(BINARY).await?;
     let status = cluster_status(single.rpc()).await?;

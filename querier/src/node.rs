@@ -16,6 +16,7 @@ use tricord_metadata_client::{
 };
 use tricord_model::HumanDuration;
 use tricord_object_storage::StorageLocation;
+use tricord_routing::not_finalized_message;
 use tricord_runtime::{
     FairScheduler, MemoryBudget, Metrics as Registry, Shutdown, TokenBuckets, blocking, now_ms, sleep_aligned,
 };
@@ -42,7 +43,7 @@ use crate::store_mirror::StoreMirror;
 use crate::tenant_purge::{PurgeReports, TenantPurger};
 use crate::trace_rules::TraceRules;
 use crate::write::ShardWriter;
-use tricord_storage::{FlushReport, Store};
+use tricord_storage::{FlushReport, PREVIOUS_FORMAT, Store};
 
 /// Registration is retried practically forever, because `tricord cluster recover` needs the nodes that wait for it.
 const REGISTER_TIMEOUT: Duration = Duration::from_secs(10 * 365 * 86_400);
@@ -398,14 +399,26 @@ async fn open_store(config: &Config, defer_replay: bool) -> Result<Arc<Store>, E
     std::fs::create_dir_all(&store_config.dir).map_err(|error| {
         Error::Io(format!("cannot create directory {}: {error}", store_config.dir.display()))
     })?;
-    let open_store = move || {
-        if defer_replay {
-            Store::open_with_deferred_replay(store_config)
+    let has_class_changes = !config.previous_classes.is_empty();
+    blocking(move || {
+        let store = if defer_replay {
+            Store::open_with_deferred_replay(store_config)?
         } else {
-            Store::open(store_config, &replay_progress_logger())
+            Store::open(store_config, &replay_progress_logger())?
+        };
+
+        // The previous release would delete such a tenant's stored data when the shorter class expires.
+        if has_class_changes
+            && store.format() <= PREVIOUS_FORMAT
+            && let Some(tenant) = store.find_tenant_moved_to_longer_class()?
+        {
+            let feature = format!("a longer retention class for the tenant {tenant}");
+            let message = not_finalized_message(&feature);
+            return Err(Error::Config(format!("{message}; until then, assign its previous class")));
         }
-    };
-    Ok(blocking(open_store).await?)
+        Ok(store)
+    })
+    .await
 }
 
 /// Spawns a task that periodically rebuilds the status report that heartbeats send, and returns the latest

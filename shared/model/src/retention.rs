@@ -245,6 +245,15 @@ impl RetentionPolicy {
         longest.unwrap_or(current)
     }
 
+    /// Returns whether a recent change has moved a tenant from the class `name` to a longer class.
+    #[must_use]
+    pub fn has_moved_to_longer_class(&self, tenant: &Tenant, name: &str) -> bool {
+        let period_ms = |class: &RetentionClass| class.period_ms.unwrap_or(i64::MAX);
+        let is_shorter = |class| period_ms(class) < period_ms(self.class_for(tenant));
+        self.previous.iter().any(|previous| previous.class_name(tenant) == name)
+            && self.classes.iter().any(|class| class.name == name && is_shorter(class))
+    }
+
     /// Returns the built-in class of archives.
     #[must_use]
     pub fn archive_class(&self) -> &RetentionClass {

@@ -4,9 +4,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use tricord_model::ShardId;
 use tricord_model::codec::Writer;
+use tricord_model::{ShardId, Tenant};
 
+use crate::compactor::ShardSources;
 use crate::compactor::purge::generation_end_ms;
 use crate::expiry::{ExpiryDecision, ExpiryTarget, encode};
 use crate::manifest::{ManifestEntry, day_len_ms, day_start};
@@ -26,6 +27,30 @@ impl Store {
     #[must_use]
     pub fn is_new_shard(&self, shard: ShardId) -> bool {
         self.core.find(shard).is_some_and(|handle| handle.state.read().is_new)
+    }
+
+    /// Returns a tenant that has recently moved to a longer retention class, and has stored data in the shorter one.
+    ///
+    /// # Errors
+    /// [`Error`] if an index cannot be read.
+    pub fn find_tenant_moved_to_longer_class(&self) -> Result<Option<Tenant>, Error> {
+        let core = &self.core;
+        for handle in core.handles() {
+            let manifest = handle.state.read().manifest.clone();
+            for (window_ms, entries) in manifest {
+                for entry in entries {
+                    let class = core.classes.name(entry.class).unwrap_or_default();
+                    let sources = vec![(window_ms, entry)];
+                    let input = ShardSources { handle: Arc::clone(&handle), sources, tombstones: Vec::new() };
+                    let has_moved =
+                        |tenant: &Tenant| core.config.retention.has_moved_to_longer_class(tenant, class);
+                    if let Some(tenant) = input.tenants(core)?.into_iter().find(has_moved) {
+                        return Ok(Some(tenant));
+                    }
+                }
+            }
+        }
+        Ok(None)
     }
 
     /// Counts the records that `target` may affect in the generations that end in `(after_ms, before_ms]`. It
