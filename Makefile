@@ -1,5 +1,5 @@
 # The run, test and lint targets share Cargo's dev profile; with RELEASE=1, they run and test the optimized build. Benchmarks are always
-# optimized. The target directory is outside the checkout, so a fresh clone reuses the build cache.
+# optimized. The target directory is outside the checkout, so a fresh clone reuses the compiled dependencies.
 
 TRICORD_CACHE ?= $(or $(XDG_CACHE_HOME),$(HOME)/.cache)/tricord
 CARGO_TARGET_DIR ?= $(TRICORD_CACHE)/target
@@ -149,7 +149,7 @@ lint: check-version ui-deps ruff-deps deps ## checks formatting, clippy (warning
 	$(UI_NPM) run lint
 	$(RUFF) format --check
 	$(RUFF) check
-	$(SHELLCHECK) scripts/build-plan.sh scripts/configure-cargo.sh scripts/reuse-build.sh scripts/*-wrapper.sh scripts/environment.sh scripts/test*.sh scripts/actionlint.sh scripts/check-version.sh deploy/packages/*.sh deploy/tests/kubernetes.sh deploy/tests/in-node.sh
+	$(SHELLCHECK) scripts/build-plan.sh scripts/configure-cargo.sh scripts/*-wrapper.sh scripts/environment.sh scripts/test*.sh scripts/actionlint.sh scripts/check-version.sh deploy/packages/*.sh deploy/tests/kubernetes.sh deploy/tests/in-node.sh
 	@scripts/actionlint.sh
 	cargo clippy --locked --workspace --all-targets -- -D warnings
 	@scripts/deny.sh

@@ -2,11 +2,6 @@
 # Adds the compiler flags that a Cargo profile cannot express (see .cargo/config.toml). Optimization levels are set only in Cargo.toml.
 # Keep LLVM's default passes. A custom pass list with LLVM's fast instruction selection miscompiles safe code.
 
-# Record which checkout compiles into the cache, for scripts/reuse-build.sh. Cargo runs the compiler in the workspace's root.
-case "${CARGO_PKG_NAME:-}:${TRICORD_CACHE:-}" in
-    tricord*:?*) grep -qsxF "$(pwd -P)" "$TRICORD_CACHE/last-checkout" || pwd -P >"$TRICORD_CACHE/last-checkout" ;;
-esac
-
 # The compiler allocates with jemalloc. With transparent huge pages, it needs about 8% less CPU time and 10% more memory.
 [ ! -d /sys/kernel/mm/transparent_hugepage ] || export MALLOC_CONF=thp:always,metadata_thp:always
 

@@ -5,7 +5,8 @@
 # pipeline programs", `make test-all` those with any other "needs …", and `make soak` those with "soak test". Tests with any other reason
 # are run by hand.
 #
-# With WITH_LINT=1, `make lint` runs concurrently with the tests and is part of the summary.
+# With WITH_LINT=1, `make lint` runs concurrently with the tests and is part of the summary. With SAMPLE=1, `make test-all` omits the
+# tests with other programs that integration/ci-sample.txt does not list.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/environment.sh
@@ -13,6 +14,7 @@ cd "$(dirname "$0")/.."
 
 suite=${1:?usage: scripts/test-suite.sh test|test-all|test-pipelines|soak}
 export TRICORD_BIN="$BUILT_BINARY"
+sample=integration/ci-sample.txt
 
 # Succeeds unless a prerequisite that `make test-all` cannot always install is missing. Any other missing program fails its tests.
 has_prerequisite() {
@@ -33,11 +35,17 @@ list_ignored_tests() {
         xargs scripts/test.sh --cargo --quiet -- --format pretty --exact | sed -nE 's/^test (.*) \.\.\. ignored,?/\1/p'
 }
 
+# is_in_sample NAME REASON: the comparisons with recorded results start no other program, so the sample has all of them.
+is_in_sample() { [[ $2 =~ ^needs\ (\.\./shared/|the\ upstream) ]] || grep -qxF "$1" "$sample"; }
+
 # Sets `selected` to a nextest filter for the ignored tests that this suite can run, and records why the others are skipped. Sets
 # `available` to a filter for the tests of any suite that need other programs and have them.
 select_ignored_tests() {
     local ignored name reason owner
     ignored=$(list_ignored_tests)
+    if grep -v '^#' "$sample" | grep -vxFf <(cut -d ' ' -f 1 <<<"$ignored"); then
+        fail "$sample lists the tests above, which do not exist or need no other program"
+    fi
     selected="none()"
     available="none()"
 
@@ -55,6 +63,8 @@ select_ignored_tests() {
 
         if [ "$owner" != "$suite" ]; then
             [[ $suite =~ soak|pipelines ]] || skip expected "$reason${owner:+ (make $owner)}"
+        elif [[ $suite = test-all && -n ${SAMPLE:-} ]] && ! is_in_sample "$name" "$reason"; then
+            skip expected "$reason (make test-all without SAMPLE)"
         elif has_prerequisite "${reason#*needs }"; then
             selected+=" | test(=$name)"
         elif [[ $reason =~ PROMTOOL_DIR|SOAK_OLD_BINARY ]]; then

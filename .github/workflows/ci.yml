@@ -1,4 +1,4 @@
-# Runs the linters, the tests and the package tests on both architectures. `.ci/run` also runs the tests that need other programs.
+# Runs the linters, the tests and the package tests on both architectures. `.ci/run` also runs tests that need other programs.
 name: CI
 
 on:
