@@ -4,11 +4,11 @@
 use anyhow::{Context, Result};
 use serde_json::Value;
 use tricord_api::client::tempo::{KeyValue, MatchedSpan, MatchedTrace, TraceqlResult, split_any_value};
+use tricord_model::duration::format_go_duration;
 use tricord_model::format_timestamp;
 use tricord_traceql::ast::{Attribute, Body, Intrinsic, Stage};
 use tricord_traceql::parse;
 use tricord_traceql::spans::{SERVICE_NAME, service_name};
-use tricord_traceql::value::format_duration;
 
 use crate::logs::lines::strip_control_chars;
 use crate::table;
@@ -99,7 +99,7 @@ fn render_span(span: &MatchedSpan) -> String {
 /// Formats a duration with three significant digits.
 fn format_rounded_duration(nanos: i64) -> String {
     let unit = 10_i64.pow(nanos.checked_ilog10().unwrap_or(0).saturating_sub(2));
-    format_duration((nanos.saturating_add(unit / 2)) / unit * unit)
+    format_go_duration((nanos.saturating_add(unit / 2)) / unit * unit)
 }
 
 /// Formats a span name as `service: name`.

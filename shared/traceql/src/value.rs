@@ -6,9 +6,8 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 
 use tricord_model::codec::{CodecError, Reader, Writer};
-pub use tricord_model::duration::{
-    format_go_duration as format_duration, parse_traceql_duration_ns as parse_duration_literal,
-};
+use tricord_model::duration::format_go_duration;
+pub use tricord_model::duration::parse_traceql_duration_ns as parse_duration_literal;
 
 use crate::operator::Op;
 
@@ -347,7 +346,7 @@ impl fmt::Display for Value<'_> {
             Self::Int(i64::MIN) => f.write_str("minInt"),
             Self::Int(number) => write!(f, "{number}"),
             Self::Float(number) => write!(f, "{number:?}"),
-            Self::Duration(nanos) => f.write_str(&format_duration(*nanos)),
+            Self::Duration(nanos) => f.write_str(&format_go_duration(*nanos)),
             Self::Text(text) => write_quoted(text, f),
             Self::Status(status) => f.write_str(status.name()),
             Self::Kind(kind) => f.write_str(kind.name()),
@@ -413,10 +412,10 @@ mod tests {
             (5_400_000_000_000, "1h30m0s"),
         ];
         for (nanos, text) in cases {
-            assert_eq!(format_duration(nanos), text);
+            assert_eq!(format_go_duration(nanos), text);
             assert_eq!(parse_duration_literal(text), Some(nanos), "{text}");
         }
-        assert_eq!(format_duration(-1_500_000_000), "-1.5s");
+        assert_eq!(format_go_duration(-1_500_000_000), "-1.5s");
         assert_eq!(parse_duration_literal("1w2d"), Some(777_600_000_000_000));
         for invalid in ["", "5x", "s", "1.2.3s", "5"] {
             assert_eq!(parse_duration_literal(invalid), None, "{invalid}");

@@ -4,9 +4,10 @@
 use opentelemetry_proto::tonic::common::v1::{AnyValue, KeyValue, any_value::Value as Any};
 use prost::Message;
 use tricord_fragment::trace::{MatchedSpan, TraceSummary};
+use tricord_model::duration::format_go_duration;
 use tricord_series::StepGrid;
 use tricord_traceql::metric::{Exemplar, TimeSeries};
-use tricord_traceql::value::{Value, format_duration};
+use tricord_traceql::value::Value;
 
 /// The messages and the service that prost and tonic generate from `proto/`.
 #[allow(missing_docs, unreachable_pub, dead_code, clippy::all, clippy::pedantic)]
@@ -72,7 +73,7 @@ fn to_any_value(value: &Value<'_>) -> Any {
         Value::Int(number) => Any::IntValue(*number),
         Value::Float(number) => Any::DoubleValue(*number),
         Value::Text(text) => Any::StringValue(text.clone().into_owned()),
-        Value::Duration(nanos) => Any::StringValue(format_duration(*nanos)),
+        Value::Duration(nanos) => Any::StringValue(format_go_duration(*nanos)),
         Value::Status(status) => Any::StringValue(status.name().to_owned()),
         Value::Kind(kind) => Any::StringValue(kind.name().to_owned()),
         Value::Nil => Any::StringValue("nil".to_owned()),

@@ -8,11 +8,12 @@ use tricord_correlation::Period;
 use tricord_engine::Error;
 use tricord_engine::scatter::describe_missing;
 use tricord_engine::traceql::{MetricHints, PartialList, TraceQueryExecutor};
+use tricord_model::duration::format_go_duration;
 use tricord_model::time_units::{NANOS_PER_MS, NANOS_PER_SECOND};
 use tricord_series::StepGrid;
 use tricord_traceql::ast::{Body, Series};
 use tricord_traceql::metric::TimeSeries;
-use tricord_traceql::value::{Value, format_duration, parse_duration_literal};
+use tricord_traceql::value::{Value, parse_duration_literal};
 
 use super::error::{TempoError, invalid_query};
 use super::render;
@@ -241,7 +242,7 @@ fn parse_step_ns(context: &RequestContext, range_ns: i64) -> Result<i64, Error> 
     if step_ns >= min_step_ns {
         Ok(step_ns)
     } else {
-        let min_step = format_duration(min_step_ns);
+        let min_step = format_go_duration(min_step_ns);
         Err(Error::invalid_parameter(
             "step",
             format!("must be at least {min_step}, because a series is limited to {MAX_POINTS} points"),

@@ -5,10 +5,11 @@ use std::mem::discriminant;
 use opentelemetry_proto::tonic::common::v1::{AnyValue, ArrayValue, KeyValue, any_value::Value as Any};
 use prost::Message;
 use smallvec::SmallVec;
+use tricord_model::duration::format_go_duration;
 use tricord_model::{SpanRecord, TraceId, span_weight};
 use tricord_traceql::ast::{Attribute, Intrinsic, Scope};
 use tricord_traceql::spans::{AttributeValues, SERVICE_NAME, SpanHeader, SpanSource};
-use tricord_traceql::value::{Kind, Status, Value, format_duration};
+use tricord_traceql::value::{Kind, Status, Value};
 
 use super::super::to_int;
 use super::batch_columns::stored_scope;
@@ -244,7 +245,7 @@ fn to_any_value(value: &Value<'_>) -> AnyValue {
         Value::Bool(flag) => Any::BoolValue(*flag),
         Value::Int(number) => Any::IntValue(*number),
         Value::Float(number) => Any::DoubleValue(*number),
-        Value::Duration(nanos) => Any::StringValue(format_duration(*nanos)),
+        Value::Duration(nanos) => Any::StringValue(format_go_duration(*nanos)),
         Value::Text(text) => Any::StringValue(text.clone().into_owned()),
         Value::Status(status) => Any::StringValue(status.name().to_owned()),
         Value::Kind(kind) => Any::StringValue(kind.name().to_owned()),
