@@ -22,7 +22,6 @@ mod operator;
 mod postgres;
 pub(crate) mod process;
 pub(crate) mod reload;
-mod role;
 mod role_files;
 mod rpc_authorization;
 pub(crate) mod rpc_secret;
@@ -51,6 +50,7 @@ use tricord_ingester::{Ingester, IngesterListeners, ProtocolListener};
 use tricord_metadata_client::{ClusterHandle, NodeAddress};
 use tricord_proxy::Proxy;
 use tricord_querier::{Querier, StartupGate};
+use tricord_routing::NodeRole;
 use tricord_runtime::Shutdown;
 use tricord_sessions::{sign_in, token_api, whoami};
 use tricord_wire::{DataNodeServer, MetadataServer};
@@ -58,7 +58,6 @@ use tricord_wire::{DataNodeServer, MetadataServer};
 use self::browser_policy::ListenerPolicy;
 use self::cluster_connection::ClusterConnection;
 use self::process::ProcessContext;
-pub(crate) use self::role::ProcessRole;
 use self::role_files::RoleFiles;
 use self::setup::StoredSetup;
 use crate::config::{AccessFile, LogRulesFile, Settings, WebConfigFile, web_config};
@@ -73,7 +72,7 @@ struct BoundListeners {
 }
 
 impl BoundListeners {
-    async fn bind(role: ProcessRole, settings: &Settings, client_auth: &Authenticator) -> Result<Self> {
+    async fn bind(role: NodeRole, settings: &Settings, client_auth: &Authenticator) -> Result<Self> {
         let http = bind(&settings.http_listen, "--http-listen").await?;
         let rpc =
             if role.is_stateful() { Some(bind(&settings.rpc_listen, "--rpc-listen").await?) } else { None };
@@ -143,7 +142,7 @@ impl BoundListeners {
 
     /// Returns the address that other processes use: the advertised host with the ports that were actually
     /// bound.
-    fn advertised_address(&self, role: ProcessRole, settings: &Settings) -> Result<NodeAddress> {
+    fn advertised_address(&self, role: NodeRole, settings: &Settings) -> Result<NodeAddress> {
         let http = self.http.local_addr()?;
         let listen = match &self.rpc {
             Some(rpc) => rpc.local_addr()?,
@@ -153,7 +152,7 @@ impl BoundListeners {
         let rpc = match settings.advertise.as_str() {
             "" if listen.ip().is_unspecified()
                 && role.is_stateful()
-                && (role != ProcessRole::All || !settings.metadata.is_empty()) =>
+                && (role != NodeRole::All || !settings.metadata.is_empty()) =>
             {
                 bail!(
                     "cannot advertise the wildcard address {listen}; set --advertise HOST:PORT to the \
@@ -185,7 +184,7 @@ fn bracket_ipv6_host(address: &str) -> String {
 }
 
 /// Runs a role, or all of them, until shutdown.
-pub(crate) async fn run(role: ProcessRole, mut process: ProcessContext, shutdown: Shutdown) -> Result<()> {
+pub(crate) async fn run(role: NodeRole, mut process: ProcessContext, shutdown: Shutdown) -> Result<()> {
     if process.settings.retention_size.as_u64() > 0 && !process.settings.cold_storage.is_empty() {
         bail!(
             "retention_size cannot be combined with cold_storage, because it would delete the older data in the \
@@ -196,7 +195,7 @@ pub(crate) async fn run(role: ProcessRole, mut process: ProcessContext, shutdown
     process.reload_on_sighup()?;
     let files = RoleFiles::load(role, &process.settings)?;
     let _lock = if role.is_stateful() { Some(data_dir::lock(&process.settings.data_dir)?) } else { None };
-    if matches!(role, ProcessRole::All | ProcessRole::Querier) {
+    if matches!(role, NodeRole::All | NodeRole::Querier) {
         stored_retention::sync_data_dir(&mut process.settings)?;
         class_assignments::sync_data_dir(&mut process.settings)?;
     }
@@ -206,14 +205,14 @@ pub(crate) async fn run(role: ProcessRole, mut process: ProcessContext, shutdown
     let rpc_tls = web_config::load_rpc_tls(&process.settings.rpc_tls)?;
 
     // Only a process that creates its own cluster can require sign-in without a file.
-    let may_enable_sign_in = role == ProcessRole::All && process.settings.metadata.is_empty();
+    let may_enable_sign_in = role == NodeRole::All && process.settings.metadata.is_empty();
     if may_enable_sign_in {
         process.client_auth.begin_startup();
     }
 
     let requires_auth = access.is_some()
         || web_config.as_ref().is_some_and(|file| file.parsed.requires_authentication())
-        || (role == ProcessRole::All && credentials::had_sign_in(&process.settings.data_dir));
+        || (role == NodeRole::All && credentials::had_sign_in(&process.settings.data_dir));
     rpc_secret::apply(&mut process, may_enable_sign_in, requires_auth)?;
 
     let listeners = BoundListeners::bind(role, &process.settings, &process.client_auth).await?;
@@ -242,7 +241,7 @@ pub(crate) async fn run(role: ProcessRole, mut process: ProcessContext, shutdown
 
     let BoundListeners { http, rpc, postgres, ingester_listeners } = listeners;
     // The OTLP listeners already have their authenticator, so the redirects apply only to the HTTP port.
-    if matches!(role, ProcessRole::All | ProcessRole::Proxy) {
+    if matches!(role, NodeRole::All | NodeRole::Proxy) {
         let policy = Arc::new(ListenerPolicy::new(&process.settings, true));
         process.client_auth = process.client_auth.with_browser_policy(policy);
     }
@@ -262,7 +261,7 @@ pub(crate) async fn run(role: ProcessRole, mut process: ProcessContext, shutdown
 }
 
 async fn start_roles(
-    role: ProcessRole,
+    role: NodeRole,
     process: &mut ProcessContext,
     address: &NodeAddress,
     rpc: Option<TcpListener>,
@@ -283,7 +282,7 @@ async fn start_roles(
     credentials::watch_tokens(process, &cluster);
 
     let startup_gate = StartupGate::default();
-    if matches!(role, ProcessRole::All | ProcessRole::Querier) {
+    if matches!(role, NodeRole::All | NodeRole::Querier) {
         grpc = DataNodeServer::add_to(grpc, startup_gate.service());
     }
     // Serve RPCs before the roles are ready. Metadata members may be waiting for `cluster init`, and a data
@@ -294,7 +293,7 @@ async fn start_roles(
     let mut local_data_node = None;
     let mut replay_check = None;
     let mut disk_probe = None;
-    if matches!(role, ProcessRole::All | ProcessRole::Querier) {
+    if matches!(role, NodeRole::All | NodeRole::Querier) {
         let querier =
             start_querier(role, process, &startup_gate, &cluster, address, is_single_process).await?;
         local_data_node = Some((querier.identity().node_id, querier.local()));
@@ -308,7 +307,7 @@ async fn start_roles(
         process.on_close("data node", async move { Ok(querier.stop().await?) });
     }
 
-    if role != ProcessRole::Metadata {
+    if role != NodeRole::Metadata {
         heartbeat::start_probes(process, cluster.clone(), address, disk_probe);
     }
 
@@ -331,11 +330,11 @@ async fn start_roles(
     routes = routes.merge(targets::routes(role, process, &cluster, address, scrape_targets));
 
     // A proxy forwards the user's session when it lists the scrape targets of an ingester.
-    if role == ProcessRole::Ingester {
+    if role == NodeRole::Ingester {
         credentials::watch_sessions(process, &cluster);
     }
 
-    if matches!(role, ProcessRole::All | ProcessRole::Proxy) {
+    if matches!(role, NodeRole::All | NodeRole::Proxy) {
         let sessions = credentials::watch_sessions(process, &cluster);
         routes = routes.merge(sign_in::routes(process.client_auth.clone(), sessions, is_single_process));
         routes = routes.merge(token_api::routes(cluster.clone(), process.client_auth.clone()));
@@ -386,7 +385,7 @@ async fn start_roles(
     self_monitoring::start(process, role.as_str(), address.http.clone(), ingester);
     credentials::finish_startup(&process.client_auth, &cluster);
     process.set_routes(role, routes);
-    if role == ProcessRole::All {
+    if role == NodeRole::All {
         print_banner(process, &cluster, address).await;
     }
     Ok(())
@@ -401,7 +400,7 @@ fn serve_rpc(process: &mut ProcessContext, listener: Option<TcpListener>, routes
 }
 
 async fn start_querier(
-    role: ProcessRole,
+    role: NodeRole,
     process: &ProcessContext,
     startup_gate: &StartupGate,
     cluster: &ClusterHandle,
@@ -473,7 +472,7 @@ fn start_ingester(
     ingester
 }
 
-fn start_proxy(role: ProcessRole, process: &ProcessContext, cluster: &ClusterHandle) -> Result<Proxy> {
+fn start_proxy(role: NodeRole, process: &ProcessContext, cluster: &ClusterHandle) -> Result<Proxy> {
     let config = process.settings.proxy_config();
     let metrics = process.metrics.clone();
     let memory = process.query_memory(role);

@@ -11,11 +11,12 @@ use std::time::Duration;
 
 use anyhow::{Context, Result, bail};
 use tricord_file_io::disk_full;
+use tricord_routing::NodeRole;
 use tricord_runtime::{Shutdown, blocking};
 
 use super::os;
 use crate::server::process::ProcessContext;
-use crate::server::{self, ProcessRole, data_dir};
+use crate::server::{self, data_dir};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The free space that a restart waits for. With less, the disk would be full again immediately.
@@ -26,7 +27,7 @@ const PROBE_BYTES: usize = 1 << 20;
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Like [`server::run`], but replaces the process after a full disk, even if that made the startup fail.
-pub(super) async fn run_server(role: ProcessRole, process: ProcessContext, shutdown: Shutdown) -> Result<()> {
+pub(super) async fn run_server(role: NodeRole, process: ProcessContext, shutdown: Shutdown) -> Result<()> {
     // Resolve the executable now, because an upgrade may replace the file later.
     let command = os::current_command();
     let dir = process.settings.data_dir.clone();

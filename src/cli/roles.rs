@@ -3,12 +3,13 @@
 use anyhow::Result;
 use clap::Subcommand;
 use tricord_cli::shutdown_on_signals;
+use tricord_routing::NodeRole;
 
 use super::flags::{ParentArguments, with_all_settings, with_role_settings};
 use super::{disk_recovery, os, warn_about_unknown_variables};
 use crate::config::CliOverrides;
+use crate::server;
 use crate::server::process::ProcessContext;
-use crate::server::{self, ProcessRole};
 
 #[derive(Debug, Subcommand)]
 pub(crate) enum RoleCommand {
@@ -32,11 +33,11 @@ pub(crate) enum RoleCommand {
 /// Runs the process until it is shut down.
 pub(super) async fn run(command: RoleCommand, overrides: &CliOverrides) -> Result<()> {
     let (role, parent) = match command {
-        RoleCommand::All(parent) => (ProcessRole::All, parent),
-        RoleCommand::Ingester(parent) => (ProcessRole::Ingester, parent),
-        RoleCommand::Querier(parent) => (ProcessRole::Querier, parent),
-        RoleCommand::Proxy(parent) => (ProcessRole::Proxy, parent),
-        RoleCommand::Metadata(parent) => (ProcessRole::Metadata, parent),
+        RoleCommand::All(parent) => (NodeRole::All, parent),
+        RoleCommand::Ingester(parent) => (NodeRole::Ingester, parent),
+        RoleCommand::Querier(parent) => (NodeRole::Querier, parent),
+        RoleCommand::Proxy(parent) => (NodeRole::Proxy, parent),
+        RoleCommand::Metadata(parent) => (NodeRole::Metadata, parent),
     };
 
     os::prepare_server(parent.pid)?;

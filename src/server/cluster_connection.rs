@@ -8,10 +8,10 @@ use std::sync::Arc;
 use anyhow::{Context, Result, ensure};
 use tricord_metadata::{MemberDeps, MetadataMember};
 use tricord_metadata_client::{ClusterHandle, NodeAddress, NodeIdentity};
+use tricord_routing::NodeRole;
 use tricord_wire::Metadata;
 
 use crate::server::process::ProcessContext;
-use crate::server::role::ProcessRole;
 
 /// A process's link to the metadata group.
 pub(super) struct ClusterConnection {
@@ -24,22 +24,22 @@ pub(super) struct ClusterConnection {
 
 /// Connects to the cluster, and adds the `metadata` readiness check.
 pub(super) async fn start(
-    role: ProcessRole,
+    role: NodeRole,
     process: &mut ProcessContext,
     address: &NodeAddress,
 ) -> Result<ClusterConnection> {
     let has_addresses = !process.settings.metadata.is_empty();
     let mut joining_member = None;
     let connection = match role {
-        ProcessRole::Metadata => connect_local(role, process, start_member(false, process, address).await?)?,
-        ProcessRole::All if has_addresses => {
+        NodeRole::Metadata => connect_local(role, process, start_member(false, process, address).await?)?,
+        NodeRole::All if has_addresses => {
             let member = start_member(false, process, address).await?;
             joining_member = Some(member.clone());
 
             let service: Arc<dyn Metadata> = member;
             connect_remote(process, Some(service))?
         }
-        ProcessRole::All => connect_local(role, process, start_member(true, process, address).await?)?,
+        NodeRole::All => connect_local(role, process, start_member(true, process, address).await?)?,
         _ => connect_remote(process, None)?,
     };
 
@@ -89,7 +89,7 @@ fn connect_remote(process: &ProcessContext, member: Option<Arc<dyn Metadata>>) -
 }
 
 fn connect_local(
-    role: ProcessRole,
+    role: NodeRole,
     process: &ProcessContext,
     member: Arc<MetadataMember>,
 ) -> Result<ClusterConnection> {
@@ -104,7 +104,7 @@ fn connect_local(
     // In a larger group, the other roles of this process keep serving if its member has no leader.
     let cluster_for_check = cluster.clone();
     process.health.add_check("metadata", move || match member.readiness() {
-        Err(_) if role == ProcessRole::All && !member.other_members().is_empty() => {
+        Err(_) if role == NodeRole::All && !member.other_members().is_empty() => {
             cluster_for_check.check_connectivity()
         }
         readiness => readiness,

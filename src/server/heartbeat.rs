@@ -9,8 +9,8 @@ use tricord_auth::CredentialLastUse;
 use tricord_ingester::Ingester;
 use tricord_metadata_client::{ClusterHandle, CredentialUse, DiskProbe, HeartbeatReport, NodeAddress};
 use tricord_model::NodeId;
+use tricord_routing::NodeRole;
 
-use crate::server::ProcessRole;
 use crate::server::exposure::ExposureMonitor;
 use crate::server::process::ProcessContext;
 use crate::server::setup::StoredSetup;
@@ -23,7 +23,7 @@ struct CredentialLabels {
 
 /// Sends a heartbeat to the metadata group every few seconds until shutdown.
 pub(super) fn start(
-    role: ProcessRole,
+    role: NodeRole,
     process: &mut ProcessContext,
     cluster: ClusterHandle,
     address: NodeAddress,

@@ -2,8 +2,7 @@
 
 use axum::extract::{OriginalUri, Request};
 use axum::response::Response;
-
-use crate::server::role::ProcessRole;
+use tricord_routing::NodeRole;
 
 const QUERY_PATH_PREFIXES: [&str; 7] =
     ["/api/v1/", "/prometheus/", "/tempo/", "/jaeger/", "/mcp", "/querier.v1.", "/pyroscope/render"];
@@ -14,10 +13,10 @@ const UNPREFIXED_ALERTMANAGER_PATHS: [&str; 4] =
     ["/api/v2/alerts", "/api/v2/receivers", "/api/v2/silence", "/api/v2/status"];
 
 /// Returns the response for an unknown path.
-pub(crate) async fn not_found(role: ProcessRole, request: Request) -> Response {
+pub(crate) async fn not_found(role: NodeRole, request: Request) -> Response {
     let path = request.uri().path();
     let has_prefix = |prefix: &&str| path.starts_with(prefix.trim_end_matches('/'));
-    let has_proxy = matches!(role, ProcessRole::All | ProcessRole::Proxy);
+    let has_proxy = matches!(role, NodeRole::All | NodeRole::Proxy);
     let is_proxy_api = has_proxy && ["/api/v1/", "/prometheus/api/v1/", "/loki/"].iter().any(has_prefix);
     let is_trace_query = ["/tempo/", "/jaeger/"].iter().any(has_prefix);
     let is_write = tricord_ingester::is_write_path(path) && !is_proxy_api && !is_trace_query;
@@ -30,15 +29,15 @@ pub(crate) async fn not_found(role: ProcessRole, request: Request) -> Response {
             "does not handle heartbeats and pushed groups; send the request to an ingester"
         }
         _ if is_write => "does not accept writes; send them to an ingester",
-        ProcessRole::All | ProcessRole::Proxy if UNPREFIXED_ALERTMANAGER_PATHS.iter().any(has_prefix) => {
+        NodeRole::All | NodeRole::Proxy if UNPREFIXED_ALERTMANAGER_PATHS.iter().any(has_prefix) => {
             "serves the Alertmanager API under /alertmanager; append that to the client's URL"
         }
-        ProcessRole::Ingester | ProcessRole::Querier | ProcessRole::Metadata
+        NodeRole::Ingester | NodeRole::Querier | NodeRole::Metadata
             if NOTIFICATION_PATH_PREFIXES.iter().any(has_prefix) =>
         {
             "does not handle alerts and notifications; send the request to a query proxy"
         }
-        ProcessRole::Ingester | ProcessRole::Querier | ProcessRole::Metadata
+        NodeRole::Ingester | NodeRole::Querier | NodeRole::Metadata
             if QUERY_PATH_PREFIXES.iter().any(has_prefix) =>
         {
             "does not serve queries; send them to a query proxy"

@@ -2,13 +2,13 @@
 
 use anyhow::{Result, ensure};
 use tokio::net::TcpListener;
+use tricord_routing::NodeRole;
 
 use crate::config::Settings;
-use crate::server::role::ProcessRole;
 
 /// Binds `--postgres-listen` if it is set and the role serves queries.
-pub(super) async fn bind(role: ProcessRole, settings: &Settings) -> Result<Option<TcpListener>> {
-    if settings.postgres_listen.is_empty() || !matches!(role, ProcessRole::All | ProcessRole::Proxy) {
+pub(super) async fn bind(role: NodeRole, settings: &Settings) -> Result<Option<TcpListener>> {
+    if settings.postgres_listen.is_empty() || !matches!(role, NodeRole::All | NodeRole::Proxy) {
         return Ok(None);
     }
     let has_sql = cfg!(feature = "sql");

@@ -17,6 +17,7 @@ use tower::ServiceExt;
 use tricord_api::{ApiError, BindEndpoint, RouterSelector, declared_only, openapi, routes};
 use tricord_auth::Authenticator;
 use tricord_http_server::HealthChecks;
+use tricord_routing::NodeRole;
 use tricord_runtime::{FairScheduler, MemoryBudget, Metrics, Shutdown};
 use tricord_telemetry::TelemetryBuffers;
 
@@ -24,7 +25,6 @@ use crate::build_info;
 use crate::config::Settings;
 use crate::server::browser_policy::ListenerPolicy;
 use crate::server::reload::{self, FileReloader};
-use crate::server::role::ProcessRole;
 use crate::server::shared_settings::SettingDigests;
 use crate::server::{normalize_path, not_found, rpc_authorization};
 
@@ -90,8 +90,8 @@ async fn serve_when_started(routes: Arc<SetOnce<RouterSelector>>, request: Reque
 
 impl ProcessContext {
     /// Returns the memory budget of queries, which the proxy and the data node of one process share.
-    pub(crate) fn query_memory(&self, role: ProcessRole) -> MemoryBudget {
-        let name = if role == ProcessRole::Querier { "tricord_querier_query" } else { "tricord_proxy" };
+    pub(crate) fn query_memory(&self, role: NodeRole) -> MemoryBudget {
+        let name = if role == NodeRole::Querier { "tricord_querier_query" } else { "tricord_proxy" };
         let limit_bytes = self.memory.limit() / QUERY_MEMORY_DIVISOR;
         self.query_memory.get_or_init(|| self.memory.child_budget(limit_bytes, name, &self.metrics)).clone()
     }
@@ -161,7 +161,7 @@ impl ProcessContext {
     }
 
     /// Sets the routes of the process's roles. Only the first call has an effect.
-    pub(crate) fn set_routes(&self, role: ProcessRole, router: Router) {
+    pub(crate) fn set_routes(&self, role: NodeRole, router: Router) {
         let router = router.bind(&routes::server::OPENAPI, openapi::serve).merge(self.reloader.router());
         let router = tricord_http_server::instrument_router(router, &self.metrics);
         let router = router.merge(self.health.router(&self.metrics));

@@ -1,12 +1,12 @@
 //! The configuration files that only some roles read.
 
 use anyhow::Result;
+use tricord_routing::NodeRole;
 
 use crate::config::{
     DashboardDirectory, FederationFile, KafkaConfigFile, LogRulesFile, ScrapeConfigFile, Settings,
     TraceRulesFile, open_prometheus_file,
 };
-use crate::server::role::ProcessRole;
 use crate::server::ruler::{self, RulerFiles};
 
 /// The validated files of a process. A field is `None` if the role does not use it or its setting is empty.
@@ -22,7 +22,7 @@ pub(super) struct RoleFiles {
 }
 
 impl RoleFiles {
-    pub(super) fn load(role: ProcessRole, settings: &Settings) -> Result<Self> {
+    pub(super) fn load(role: NodeRole, settings: &Settings) -> Result<Self> {
         let mut files = Self::default();
         if role.has_ingester() {
             files.log_rules = LogRulesFile::open(&settings.log_rules)?;
@@ -32,10 +32,10 @@ impl RoleFiles {
                 file.content.check_settings(settings)?;
             }
         }
-        if matches!(role, ProcessRole::All | ProcessRole::Querier | ProcessRole::Proxy) {
+        if matches!(role, NodeRole::All | NodeRole::Querier | NodeRole::Proxy) {
             files.trace_rules = TraceRulesFile::open(&settings.trace_rules)?;
         }
-        if matches!(role, ProcessRole::All | ProcessRole::Proxy) {
+        if matches!(role, NodeRole::All | NodeRole::Proxy) {
             files.federation = FederationFile::open(&settings.federation)?;
             files.dashboards = DashboardDirectory::open(&settings.dashboards)?;
             files.ruler = Some(ruler::load_files(settings)?);

@@ -5,16 +5,16 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 use tricord_metadata_client::ABSENT_FILE_DIGEST;
+use tricord_routing::NodeRole;
 
 use crate::config::file::{optional_digest, read_text};
 use crate::config::{Settings, digest};
-use crate::server::ProcessRole;
 
 /// The settings that each role reports. The path of a file is reported only if it is empty.
-const SHARED_SETTINGS: [(ProcessRole, &[&str]); 4] = [
-    (ProcessRole::Metadata, &["metadata_service.rule_lease"]),
+const SHARED_SETTINGS: [(NodeRole, &[&str]); 4] = [
+    (NodeRole::Metadata, &["metadata_service.rule_lease"]),
     (
-        ProcessRole::Querier,
+        NodeRole::Querier,
         &[
             "retention",
             "retention_size",
@@ -31,7 +31,7 @@ const SHARED_SETTINGS: [(ProcessRole, &[&str]); 4] = [
         ],
     ),
     (
-        ProcessRole::Ingester,
+        NodeRole::Ingester,
         &[
             "log_rules",
             "ingester.ha_replica_label",
@@ -42,13 +42,13 @@ const SHARED_SETTINGS: [(ProcessRole, &[&str]); 4] = [
             "ingester.spread_streams_above",
         ],
     ),
-    (ProcessRole::Proxy, &["federation", "proxy.lookback_delta"]),
+    (NodeRole::Proxy, &["federation", "proxy.lookback_delta"]),
 ];
 
 /// The files whose absence each role reports.
-const SHARED_FILES: [(ProcessRole, &[&str]); 2] = [
-    (ProcessRole::Ingester, &["access", "basic_auth_users"]),
-    (ProcessRole::Proxy, &["access", "basic_auth_users", "alertmanager_config", "dashboards"]),
+const SHARED_FILES: [(NodeRole, &[&str]); 2] = [
+    (NodeRole::Ingester, &["access", "basic_auth_users"]),
+    (NodeRole::Proxy, &["access", "basic_auth_users", "alertmanager_config", "dashboards"]),
 ];
 
 /// The further settings and files of a proxy that evaluates rules.
@@ -62,9 +62,9 @@ pub(super) struct SettingDigests(Arc<Mutex<BTreeMap<String, u64>>>);
 
 impl SettingDigests {
     /// Adds the settings and the absent files of `role`, except for the files that already have a digest.
-    pub(super) fn add_settings(&self, role: ProcessRole, settings: &Settings) {
-        let has_role = |owner: ProcessRole| role == owner || role == ProcessRole::All;
-        let names_in = |lists: &[(ProcessRole, &[&'static str])]| -> Vec<&'static str> {
+    pub(super) fn add_settings(&self, role: NodeRole, settings: &Settings) {
+        let has_role = |owner: NodeRole| role == owner || role == NodeRole::All;
+        let names_in = |lists: &[(NodeRole, &[&'static str])]| -> Vec<&'static str> {
             lists
                 .iter()
                 .filter(|(owner, _)| has_role(*owner))
@@ -75,7 +75,7 @@ impl SettingDigests {
 
         let mut names = names_in(&SHARED_SETTINGS);
         let mut files = names_in(&SHARED_FILES);
-        if has_role(ProcessRole::Proxy) && settings.rules.enabled {
+        if has_role(NodeRole::Proxy) && settings.rules.enabled {
             names.extend(RULER_SETTINGS);
             files.extend(RULER_FILES);
         }
@@ -92,7 +92,7 @@ impl SettingDigests {
         }
 
         // This file is read only at startup.
-        if has_role(ProcessRole::Proxy) {
+        if has_role(NodeRole::Proxy) {
             let text = read_text(&settings.proxy.entity_definitions).ok();
             digests.insert("proxy.entity_definitions".to_owned(), optional_digest(text));
         }

@@ -7,20 +7,20 @@ use tricord_cluster_status::targets::TargetFilter;
 use tricord_ingester::TargetRegistry;
 use tricord_metadata_client::{ClusterHandle, NodeAddress};
 use tricord_proxy::{LocalScraper, TargetCollector};
+use tricord_routing::NodeRole;
 
 use crate::server::process::ProcessContext;
-use crate::server::role::ProcessRole;
 
 /// Returns the routes of the targets API. A proxy serves the targets of all scrapers, and an ingester
 /// serves its own. Other processes have no such routes.
 pub(super) fn routes(
-    role: ProcessRole,
+    role: NodeRole,
     process: &ProcessContext,
     cluster: &ClusterHandle,
     address: &NodeAddress,
     local: Option<Arc<TargetRegistry>>,
 ) -> Router {
-    let has_proxy = matches!(role, ProcessRole::All | ProcessRole::Proxy);
+    let has_proxy = matches!(role, NodeRole::All | NodeRole::Proxy);
     if !has_proxy && local.is_none() {
         return Router::new();
     }

@@ -41,6 +41,20 @@ named_enum! {
     }
 }
 
+impl NodeRole {
+    /// Returns whether the process runs a data node or a metadata member.
+    #[must_use]
+    pub fn is_stateful(self) -> bool {
+        matches!(self, Self::All | Self::Querier | Self::Metadata)
+    }
+
+    /// Returns whether the process runs an ingester.
+    #[must_use]
+    pub fn has_ingester(self) -> bool {
+        matches!(self, Self::All | Self::Ingester)
+    }
+}
+
 /// Progress of a restore from a backup.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RestoreState {

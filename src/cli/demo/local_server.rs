@@ -7,12 +7,13 @@ use anyhow::{Context, Result};
 use tempfile::TempDir;
 use tokio::sync::Notify;
 use tricord_cli::client::connect_address;
+use tricord_routing::NodeRole;
 use tricord_runtime::Shutdown;
 
 use super::notifications;
 use crate::config::{CliOverrides, Settings, web_config};
+use crate::server;
 use crate::server::process::ProcessContext;
-use crate::server::{self, ProcessRole};
 
 const ANY_PORT: &str = "127.0.0.1:0";
 
@@ -79,7 +80,7 @@ impl LocalServer {
         let ready = Arc::new(Notify::new());
         process.on_ready = Some(Arc::clone(&ready));
         let serve = async {
-            let result = server::run(ProcessRole::All, process, shutdown.clone()).await;
+            let result = server::run(NodeRole::All, process, shutdown.clone()).await;
             shutdown.trigger();
             result
         };
