@@ -19,18 +19,20 @@ pub(crate) use graph::ServiceGraph;
 pub use service_id::{ResolvedService, ServiceId};
 pub(crate) use topology::ServiceTopology;
 
-use tricord_model::is_compatible;
+use tricord_model::{is_compatible, named_enum};
 
 use graph::FailureOrigin;
 use service_id::qualified_name;
 
-/// The relation of an alert to the cause of its incident.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum IncidentRole {
-    /// The alert is about the service that caused the incident.
-    Cause,
-    /// The alert is about a service that the cause affects.
-    Symptom,
+named_enum! {
+    /// The relation of an alert to the cause of its incident, and the value of the `incident_role` label.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+    pub(crate) enum IncidentRole {
+        /// The alert is about the service that caused the incident.
+        Cause = "cause",
+        /// The alert is about a service that the cause affects.
+        Symptom = "symptom",
+    }
 }
 
 /// The incident that an alert belongs to.
@@ -73,16 +75,6 @@ pub struct RankedCause {
     pub entity: BlamedEntity,
     /// States what broke, in which period, who is affected and the next step.
     pub summary: String,
-}
-
-impl IncidentRole {
-    /// Returns the value of the `incident_role` label.
-    pub(crate) fn as_str(self) -> &'static str {
-        match self {
-            Self::Cause => "cause",
-            Self::Symptom => "symptom",
-        }
-    }
 }
 
 impl Incident {
