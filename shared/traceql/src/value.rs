@@ -8,6 +8,7 @@ use std::hash::{Hash, Hasher};
 use tricord_model::codec::{CodecError, Reader, Writer};
 use tricord_model::duration::format_go_duration;
 pub use tricord_model::duration::parse_traceql_duration_ns as parse_duration_literal;
+use tricord_model::named_enum;
 
 use crate::operator::Op;
 
@@ -32,81 +33,46 @@ pub enum Value<'a> {
     Kind(Kind),
 }
 
-/// The status of a span.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[expect(missing_docs, reason = "the variant names are self-explanatory")]
-pub enum Status {
-    Unset,
-    Ok,
-    Error,
+named_enum! {
+    /// The status of a span, in the order of the OTLP numbers. The names are TraceQL keywords.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+    pub enum Status {
+        Unset = "unset",
+        Ok = "ok",
+        Error = "error",
+    }
 }
 
-/// The kind of a span.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-#[expect(missing_docs, reason = "the variant names are self-explanatory")]
-pub enum Kind {
-    Unspecified,
-    Internal,
-    Server,
-    Client,
-    Producer,
-    Consumer,
+named_enum! {
+    /// The kind of a span, in the order of the OTLP numbers. The names are TraceQL keywords.
+    #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+    pub enum Kind {
+        Unspecified = "unspecified",
+        Internal = "internal",
+        Server = "server",
+        Client = "client",
+        Producer = "producer",
+        Consumer = "consumer",
+    }
 }
 
 impl Status {
-    const ALL: [(Self, &'static str); 3] = [(Self::Unset, "unset"), (Self::Ok, "ok"), (Self::Error, "error")];
-
     /// Converts an OTLP status code. Unknown codes become `Unset`.
     #[must_use]
     pub fn of_number(number: u64) -> Self {
-        usize::try_from(number)
-            .ok()
-            .and_then(|index| Self::ALL.get(index))
-            .map_or(Self::Unset, |(status, _)| *status)
-    }
-
-    /// Looks up a status by its TraceQL keyword.
-    #[must_use]
-    pub fn named(name: &str) -> Option<Self> {
-        Self::ALL.iter().find(|(_, candidate)| *candidate == name).map(|(status, _)| *status)
-    }
-
-    /// Returns the TraceQL keyword.
-    #[must_use]
-    pub fn name(self) -> &'static str {
-        Self::ALL[self as usize].1
+        usize::try_from(number).ok().and_then(|index| Self::ALL.get(index)).copied().unwrap_or(Self::Unset)
     }
 }
 
 impl Kind {
-    const ALL: [(Self, &'static str); 6] = [
-        (Self::Unspecified, "unspecified"),
-        (Self::Internal, "internal"),
-        (Self::Server, "server"),
-        (Self::Client, "client"),
-        (Self::Producer, "producer"),
-        (Self::Consumer, "consumer"),
-    ];
-
     /// Converts an OTLP span kind. Unknown numbers become `Unspecified`.
     #[must_use]
     pub fn of_number(number: u64) -> Self {
         usize::try_from(number)
             .ok()
             .and_then(|index| Self::ALL.get(index))
-            .map_or(Self::Unspecified, |(kind, _)| *kind)
-    }
-
-    /// Looks up a kind by its TraceQL keyword.
-    #[must_use]
-    pub fn named(name: &str) -> Option<Self> {
-        Self::ALL.iter().find(|(_, candidate)| *candidate == name).map(|(kind, _)| *kind)
-    }
-
-    /// Returns the TraceQL keyword.
-    #[must_use]
-    pub fn name(self) -> &'static str {
-        Self::ALL[self as usize].1
+            .copied()
+            .unwrap_or(Self::Unspecified)
     }
 }
 
@@ -348,8 +314,8 @@ impl fmt::Display for Value<'_> {
             Self::Float(number) => write!(f, "{number:?}"),
             Self::Duration(nanos) => f.write_str(&format_go_duration(*nanos)),
             Self::Text(text) => write_quoted(text, f),
-            Self::Status(status) => f.write_str(status.name()),
-            Self::Kind(kind) => f.write_str(kind.name()),
+            Self::Status(status) => f.write_str(status.as_str()),
+            Self::Kind(kind) => f.write_str(kind.as_str()),
         }
     }
 }

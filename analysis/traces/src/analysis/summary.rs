@@ -61,7 +61,7 @@ impl TraceAnalyzer<'_> {
             span_id: hex::encode(span.id),
             service: self.strings.get(span.service),
             name: self.strings.get(span.name),
-            kind: (!span.is_lost).then_some(span.kind.name().into()),
+            kind: (!span.is_lost).then_some(span.kind.as_str().into()),
             peer: self.strings.get(span.peer),
             offset_ns: span.start_ns - self.start_ns,
             duration_ns: span.duration_ns(),

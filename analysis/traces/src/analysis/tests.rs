@@ -50,7 +50,7 @@ fn parse_span(line: &str) -> SpanRecord {
         span_id: id(span_id),
         parent_span_id: id(parent),
         name: (*name).to_owned(),
-        kind: Kind::named(kind).unwrap() as i32,
+        kind: Kind::from_name(kind).unwrap() as i32,
         start_time_unix_nano: time(start),
         end_time_unix_nano: time(end),
         ..Span::default()

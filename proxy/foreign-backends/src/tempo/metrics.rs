@@ -257,9 +257,9 @@ fn is_duration(attribute: &Attribute) -> bool {
 fn to_keyword(attribute: &Attribute, name: &str) -> Option<Value<'static>> {
     match attribute {
         Attribute::Intrinsic(Intrinsic::Status) => {
-            Status::named(&name.to_ascii_lowercase()).map(Value::Status)
+            Status::from_name(&name.to_ascii_lowercase()).map(Value::Status)
         }
-        Attribute::Intrinsic(Intrinsic::Kind) => Kind::named(&name.to_ascii_lowercase()).map(Value::Kind),
+        Attribute::Intrinsic(Intrinsic::Kind) => Kind::from_name(&name.to_ascii_lowercase()).map(Value::Kind),
         _ => None,
     }
 }

@@ -404,11 +404,13 @@ impl FilterTranslator {
                 }));
             }
             Some(FieldType::Kind) => {
-                KINDS.into_iter().filter(|kind| matches_name(kind.name())).map(Value::Kind).collect()
+                KINDS.into_iter().filter(|kind| matches_name(kind.as_str())).map(Value::Kind).collect()
             }
-            Some(FieldType::Status) => {
-                STATUSES.into_iter().filter(|status| matches_name(status.name())).map(Value::Status).collect()
-            }
+            Some(FieldType::Status) => STATUSES
+                .into_iter()
+                .filter(|status| matches_name(status.as_str()))
+                .map(Value::Status)
+                .collect(),
             Some(FieldType::Duration | FieldType::Time) => {
                 return Err(invalid_filter("regex applies only to strings, not to times or durations"));
             }

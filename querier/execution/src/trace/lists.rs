@@ -320,8 +320,8 @@ pub(super) fn format_typed_value(value: &Value<'_>) -> Option<String> {
         Value::Int(number) => ("int", number.to_string()),
         Value::Float(number) => ("float", format_float(*number)),
         Value::Text(text) => ("string", text.clone().into_owned()),
-        Value::Status(status) => ("keyword", status.name().to_owned()),
-        Value::Kind(kind) => ("keyword", kind.name().to_owned()),
+        Value::Status(status) => ("keyword", status.as_str().to_owned()),
+        Value::Kind(kind) => ("keyword", kind.as_str().to_owned()),
     };
     (text.len() <= MAX_VALUE_BYTES).then(|| format!("{type_name}\0{text}"))
 }

@@ -247,8 +247,8 @@ fn to_any_value(value: &Value<'_>) -> AnyValue {
         Value::Float(number) => Any::DoubleValue(*number),
         Value::Duration(nanos) => Any::StringValue(format_go_duration(*nanos)),
         Value::Text(text) => Any::StringValue(text.clone().into_owned()),
-        Value::Status(status) => Any::StringValue(status.name().to_owned()),
-        Value::Kind(kind) => Any::StringValue(kind.name().to_owned()),
+        Value::Status(status) => Any::StringValue(status.as_str().to_owned()),
+        Value::Kind(kind) => Any::StringValue(kind.as_str().to_owned()),
     };
     AnyValue { value: Some(value) }
 }

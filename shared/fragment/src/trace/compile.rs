@@ -138,7 +138,7 @@ fn compile_derived_tag(key: &str, test: &TextTest<'_>) -> Option<Expr> {
         "span.status" => test.on_status(),
         "span.kind" => {
             let kinds = [Kind::Internal, Kind::Server, Kind::Client, Kind::Producer, Kind::Consumer];
-            test.on_keywords(Intrinsic::Kind, &kinds.map(|kind| (kind.name(), Value::Kind(kind))))
+            test.on_keywords(Intrinsic::Kind, &kinds.map(|kind| (kind.as_str(), Value::Kind(kind))))
         }
         "otel.status_code" => {
             let codes = [("OK", Value::Status(Status::Ok)), ("ERROR", Value::Status(Status::Error))];
@@ -237,7 +237,7 @@ impl<'a> TextTest<'a> {
 
     fn on_status(&self) -> Expr {
         let statuses = [Status::Unset, Status::Ok, Status::Error];
-        self.on_keywords(Intrinsic::Status, &statuses.map(|status| (status.name(), Value::Status(status))))
+        self.on_keywords(Intrinsic::Status, &statuses.map(|status| (status.as_str(), Value::Status(status))))
     }
 
     /// Returns a condition that `field` has one of the values whose names pass the test.

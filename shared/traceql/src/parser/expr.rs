@@ -116,7 +116,7 @@ fn keyword_expr(name: &str) -> Option<Expr> {
         "nil" => Value::Nil,
         "minInt" => Value::Int(i64::MIN),
         "maxInt" => Value::Int(i64::MAX),
-        _ => match (Status::named(name), Kind::named(name)) {
+        _ => match (Status::from_name(name), Kind::from_name(name)) {
             (Some(status), _) => Value::Status(status),
             (_, Some(kind)) => Value::Kind(kind),
             _ => return Intrinsic::named(name).map(|field| Expr::Attribute(Attribute::Intrinsic(field))),

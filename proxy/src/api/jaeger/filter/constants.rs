@@ -77,14 +77,14 @@ pub(super) fn parse_constant(
             return Err(invalid_filter("span kinds and statuses cannot be compared with gt, gte, lt or lte"));
         }
         (Some(FieldType::Kind), "" | "string") => {
-            let kind = KINDS.into_iter().find(|kind| kind.name() == text);
+            let kind = KINDS.into_iter().find(|kind| kind.as_str() == text);
             vec![
                 kind.map(Value::Kind)
                     .ok_or_else(|| invalid("kind: use server, client, producer, consumer or internal"))?,
             ]
         }
         (Some(FieldType::Status), "" | "string") => {
-            let status = STATUSES.into_iter().find(|status| status.name() == text);
+            let status = STATUSES.into_iter().find(|status| status.as_str() == text);
             vec![status.map(Value::Status).ok_or_else(|| invalid("status: use ok, error or unset"))?]
         }
         (None, "int") => vec![int.ok_or_else(|| invalid("integer"))?],

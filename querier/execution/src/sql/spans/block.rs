@@ -150,9 +150,9 @@ fn stored_column(column: &ScanColumn) -> Option<(ColumnId<'_>, CellConverter)> {
         Member(C::Resource, key) => attribute(AttributeScope::Resource, key),
         Table(C::ServiceName) => attribute(AttributeScope::Resource, SERVICE_NAME),
         Table(C::Name) => (ColumnId::Name, |name| Some(name.text().into())),
-        Table(C::Kind) => (ColumnId::Kind, |kind| Some(Kind::of_number(kind.number()).name().into())),
+        Table(C::Kind) => (ColumnId::Kind, |kind| Some(Kind::of_number(kind.number()).as_str().into())),
         Table(C::Status) => {
-            (ColumnId::StatusCode, |code| Some(Status::of_number(code.number()).name().into()))
+            (ColumnId::StatusCode, |code| Some(Status::of_number(code.number()).as_str().into()))
         }
         Table(C::StatusMessage) => (ColumnId::StatusMessage, |message| {
             Some(message.text()).filter(|text| !text.is_empty()).map(Cow::from)

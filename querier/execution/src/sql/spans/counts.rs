@@ -63,10 +63,10 @@ impl RowBlock for RollupRows<'_> {
             }
             ScanColumn::Table(TableColumn::Name) => text_array(groups.map(|group| Some(&*group.key.name))),
             ScanColumn::Table(TableColumn::Kind) => {
-                text_array(groups.map(|group| Some(Kind::of_number(group.key.kind).name())))
+                text_array(groups.map(|group| Some(Kind::of_number(group.key.kind).as_str())))
             }
             ScanColumn::Table(TableColumn::Status) => {
-                text_array(groups.map(|group| Some(Status::of_number(group.key.status).name())))
+                text_array(groups.map(|group| Some(Status::of_number(group.key.status).as_str())))
             }
             _ => return Err(unknown_column(column)),
         })

@@ -83,8 +83,8 @@ pub(super) fn span_text<'a>(column: &ScanColumn, span: &'a [u8]) -> Option<Cow<'
 
     Some(match column {
         TableColumn::Name => text(span, NAME).into(),
-        TableColumn::Kind => Kind::of_number(number(span, KIND)).name().into(),
-        TableColumn::Status => Status::of_number(number(bytes(span, STATUS), STATUS_CODE)).name().into(),
+        TableColumn::Kind => Kind::of_number(number(span, KIND)).as_str().into(),
+        TableColumn::Status => Status::of_number(number(bytes(span, STATUS), STATUS_CODE)).as_str().into(),
         TableColumn::StatusMessage => {
             let message = text(bytes(span, STATUS), STATUS_MESSAGE);
             return (!message.is_empty()).then_some(Cow::Borrowed(message));
