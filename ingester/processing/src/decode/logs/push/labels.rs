@@ -2,6 +2,8 @@
 
 use std::borrow::Cow;
 
+use tricord_model::text::parse_escape;
+
 use super::super::fields::MAX_FIELDS;
 
 /// Fails if a stream with `count` labels cannot accept another. Tenant limits are usually far lower, but they
@@ -84,17 +86,10 @@ fn push_escape<'a>(text: &'a str, out: &mut Vec<u8>) -> Option<&'a str> {
         b'U' => (8, 16, rest),
         b'0'..=b'7' => (3, 8, text),
         _ => {
-            out.push(match kind {
-                b'n' => b'\n',
-                b't' => b'\t',
-                b'r' => b'\r',
-                b'a' => 7,
-                b'b' => 8,
-                b'f' => 12,
-                b'v' => 11,
-                b'"' | b'\\' | b'\'' => kind,
-                _ => return None,
-            });
+            // Unlike Go, accept an escaped single quote between double quotes.
+            let quote = if kind == b'\'' { '\'' } else { '"' };
+            let (value, _) = parse_escape(text, quote).ok()?;
+            value.append_to(out);
             return Some(rest);
         }
     };
