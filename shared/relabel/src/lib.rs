@@ -3,6 +3,7 @@
 //! A [`RelabelRule`] deserializes from one entry of `relabel_configs` and is validated and compiled at that
 //! point. [`relabel`] applies a list of rules to any label set, such as that of a target or an alert.
 
+mod portable_text;
 mod sized_labels;
 mod write_rules;
 
@@ -16,6 +17,7 @@ use tricord_yaml::null_as_zero;
 
 use sized_labels::SizedLabels;
 
+pub use portable_text::{to_original_text, to_portable_text};
 pub use write_rules::{RelabeledSeries, WriteRules, WriteRulesError};
 
 /// Label values by name. An empty value is equivalent to a missing label.

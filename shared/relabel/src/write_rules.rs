@@ -1,7 +1,7 @@
 //! A tenant's write relabeling rules. Unlike other relabeling rules, they come from API clients and their
 //! results are stored, so their cost is bounded and they must keep series well-formed.
 
-use serde::Deserialize;
+use serde::{Deserialize, Serialize};
 use tricord_model::{METRIC_NAME, with_regex_budget};
 
 use crate::sized_labels::SizedLabels;
@@ -19,15 +19,19 @@ const BOUND_LABELS: [&str; 2] = ["le", "quantile"];
 
 /// A write relabeling rule before validation. Unlike in a Prometheus file, a key without a value has its default, because
 /// stored rules must keep their meaning.
-#[derive(Default, Deserialize)]
+#[derive(Default, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
-struct WriteRuleConfig {
+pub(crate) struct WriteRuleConfig {
     source_labels: Vec<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     separator: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     regex: Option<String>,
     modulus: u64,
     target_label: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
     replacement: Option<String>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     action: Option<String>,
 }
 

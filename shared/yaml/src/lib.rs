@@ -24,6 +24,7 @@ pub use deserializer::from_str;
 pub use error::Error;
 pub use fields::{FieldReader, MapFields};
 pub use prometheus::{InvalidSection, from_prometheus_str, null_as_default, null_as_zero};
+pub use syntax::has_standard_syntax;
 pub use tree::{NodeKind, YamlDocument, YamlNode, parse_documents, parse_first_document};
 pub use value::OrderedValue;
 pub use writer::to_string;

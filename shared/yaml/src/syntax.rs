@@ -20,6 +20,13 @@ pub(crate) fn new_parser(text: &str) -> Parser<'_, StrInput<'_>> {
     Parser::new_from_str_with_options(text, options)
 }
 
+/// Returns whether `text` is valid YAML 1.2, without the indentation and other syntax that this crate tolerates.
+#[must_use]
+pub fn has_standard_syntax(text: &str) -> bool {
+    let options = granit_parser::options! { emit_comments: false, strict_indentation: true };
+    Parser::new_from_str_with_options(text, options).all(|event| event.is_ok())
+}
+
 /// Returns `text` in standard syntax up to its first other error, or `None` if there is nothing to rewrite.
 pub(crate) fn standardize(text: &str) -> Option<String> {
     let mut standard = text.to_owned();

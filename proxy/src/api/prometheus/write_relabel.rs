@@ -15,7 +15,8 @@ use tricord_fragment::LabelQuery;
 use tricord_metadata_client::{ETag, Precondition};
 use tricord_model::METRIC_NAME;
 use tricord_promql::parser::parse_selector;
-use tricord_relabel::WriteRules;
+use tricord_relabel::{WriteRules, to_original_text, to_portable_text};
+use tricord_routing::not_finalized_message;
 use tricord_wire::ErrorKind as WireKind;
 use tricord_wire::proto::metadata::SetWriteRulesRequest;
 
@@ -51,8 +52,12 @@ pub(super) async fn get_rules(call: ApiCall, (): ()) -> ApiResult<RelabelRules> 
 
     let stored = map.write_rules.get(tenant.as_str());
     let (text, revision) = stored.map_or(("", 0), |rules| (&*rules.text, rules.revision));
-    let reply = TypedReply::new(&RelabelRules { revision, rules: text.to_owned() })?;
-    Ok(reply.with_header(header::ETAG, ETag::from_content(text.as_bytes())))
+    let etag = ETag::from_content(text.as_bytes());
+
+    let text = text.to_owned();
+    let rules = tricord_runtime::blocking(move || to_original_text(&text)).await;
+    let reply = TypedReply::new(&RelabelRules { revision, rules })?;
+    Ok(reply.with_header(header::ETAG, etag))
 }
 
 /// `PUT /write_relabel_configs`. The body is YAML.
@@ -70,6 +75,9 @@ pub(super) async fn put_rules(
     let text = String::from_utf8(body.to_vec())
         .map_err(|_| Error::BadData("the rules are not valid UTF-8".to_owned()))?;
     compile(text.clone()).await?;
+
+    let is_finalized = call.proxy.scatter().cluster().map().is_finalized();
+    let text = if is_finalized { text } else { make_portable(text).await? };
     store(&call, Some(text), params.revision).await
 }
 
@@ -130,6 +138,12 @@ async fn compile(text: String) -> Result<WriteRules, Error> {
     let rules = rules.map_err(|error| Error::BadData(error.0))?;
     rules.filter_labels().try_for_each(tricord_logql::certain::check_label)?;
     Ok(rules)
+}
+
+async fn make_portable(text: String) -> Result<String, Error> {
+    let portable = tricord_runtime::blocking(move || to_portable_text(&text)).await;
+    let feature = "nonstandard YAML syntax in rules that are this large or have control characters";
+    portable.ok_or_else(|| Error::BadData(not_finalized_message(feature)))
 }
 
 /// Replaces or deletes the tenant's rules, provided that they match `If-Match` and the `expected` revision.
