@@ -43,7 +43,7 @@ is_in_sample() { [[ $2 =~ ^needs\ (\.\./shared/|the\ upstream) ]] || grep -qxF "
 select_ignored_tests() {
     local ignored name reason owner
     ignored=$(list_ignored_tests)
-    if grep -v '^#' "$sample" | grep -vxFf <(cut -d ' ' -f 1 <<<"$ignored"); then
+    if grep -Ev '^(#|walks/)' "$sample" | grep -vxFf <(cut -d ' ' -f 1 <<<"$ignored"); then
         fail "$sample lists the tests above, which do not exist or need no other program"
     fi
     selected="none()"
@@ -120,7 +120,7 @@ if [ -n "${WITH_LINT:-}" ]; then
     lint_pid=$!
 fi
 
-[ "$suite" = test ] || export DEMO_SCENARIOS=5
+[[ $suite = test || -n ${SAMPLE:-} ]] || export DEMO_SCENARIOS=5
 
 case "$suite" in
     test)
@@ -133,7 +133,8 @@ case "$suite" in
         # Other programs have timeouts that the tests cannot raise, so fewer of these tests run concurrently.
         stage "Rust tests with other programs" run_rust_tests --test-threads 3 --run-ignored only --filterset "$selected"
         stage "sample on three hosts" run_on_three_hosts "$(scripts/test-hosts-filter.sh sample)"
-        stage "web UI walks" npm --prefix ui/web run walks
+        stage "web UI walks" env WALKS="${SAMPLE:+$(grep ^walks/ "$sample")}" npm --prefix ui/web run walks
+        [ -z "${SAMPLE:-}" ] || skip expected "the other walks (make test-all without SAMPLE)"
         ;;
     test-pipelines)
         stage "Rust tests of pipelines" run_rust_tests --test-threads 2 --run-ignored only --filterset "$selected"
