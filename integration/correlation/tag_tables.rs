@@ -115,7 +115,7 @@ async fn tables_are_shared_by_proxies_and_survive_failover() -> Result<()> {
     let mut cluster = LocalCluster::start(BINARY, &topology).await?;
     let (first, second) = (cluster.proxy()?, TestClient::new(&cluster.member("proxy-2")?.http));
     eventually(TIMEOUT, || put(&first, OWNERS, "service,team\ncart,old\n")).await?;
-    // Wait until the second proxy has the shard map that enables archives. It then caches the old version.
+    // The second proxy caches the old version.
     eventually(TIMEOUT, || async { second.get(OWNERS, &[]).await?.success() }).await?;
     put(&first, OWNERS, SPREADSHEET).await?;
     check_owners(&second).await?;

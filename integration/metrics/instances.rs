@@ -167,10 +167,12 @@ impl GeneratedSenders {
 
         let has_instances = self.difference == DIFFERENCES[0];
         let is_separated = |series: &&Value| series["metric"]["otel_collision"].is_string();
-        let expected = match is_concurrent {
-            _ if has_instances => (SENDERS, 0),
-            true => (SENDERS, SENDERS - 1),
-            false => (1, 0),
+        let expected = if has_instances {
+            (SENDERS, 0)
+        } else if is_concurrent {
+            (SENDERS, SENDERS - 1)
+        } else {
+            (1, 0)
         };
         assert_eq!((all_series.len(), all_series.iter().filter(is_separated).count()), expected, "{data}");
 

@@ -46,8 +46,7 @@ impl Permission {
 pub struct TokenCredential {
     /// The tenants that the token can access; `*` matches all tenants.
     pub tenants: BTreeSet<String>,
-    /// The permissions that the token has for those tenants. Empty for a browser token, so that a release that
-    /// ignores or drops `origins` lets the token neither read nor write.
+    /// The permissions that the token has for those tenants. Empty for a browser token.
     pub rights: BTreeSet<Permission>,
     /// Maps the hex SHA-256 of each secret to its creation time in Unix seconds.
     pub secrets: BTreeMap<String, i64>,
@@ -60,8 +59,7 @@ impl TokenCredential {
     /// Number of leading hash digits that identify a secret to users.
     pub const SECRET_ID_DIGITS: usize = 8;
 
-    /// Returns whether this is a browser token, whose secrets are public. This remains true if an older release
-    /// has dropped the token's origins.
+    /// Returns whether this is a browser token, whose secrets are public. Stored browser tokens can lack their origins.
     #[must_use]
     pub fn is_browser_token(&self) -> bool {
         self.rights.is_empty()

@@ -138,12 +138,13 @@ pub(super) async fn detect(
     traced: &BTreeSet<ServiceId>,
     periods: &AnalysisPeriods,
 ) -> Result<Vec<Finding>, Error> {
-    let query = match filter.name.is_empty() {
-        _ if traced.is_empty() => return Ok(Vec::new()),
-        true => {
-            format!("{{ resource.service.name =~ {} }}", any_of(traced.iter().map(|service| &service.name)))
-        }
-        false => format!("{{ {} }}", filter.span_condition()),
+    if traced.is_empty() {
+        return Ok(Vec::new());
+    }
+    let query = if filter.name.is_empty() {
+        format!("{{ resource.service.name =~ {} }}", any_of(traced.iter().map(|service| &service.name)))
+    } else {
+        format!("{{ {} }}", filter.span_condition())
     };
 
     let is_normal = |slice: &Period| {

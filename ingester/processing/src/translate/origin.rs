@@ -56,10 +56,12 @@ pub(super) fn hash_lost_attributes(attributes: &[KeyValue], labels: &LabelPairs<
         }
 
         let value = attribute_to_string(attribute.value.as_ref());
-        match is_changed {
-            _ if value.is_empty() => None,
-            true => Some(hash_changed_key(key.as_bytes())),
-            false => (labels.get(key) != Some(&value)).then(|| hash_texts(0, [key, &value]) as u32),
+        if value.is_empty() {
+            None
+        } else if is_changed {
+            Some(hash_changed_key(key.as_bytes()))
+        } else {
+            (labels.get(key) != Some(&value)).then(|| hash_texts(0, [key, &value]) as u32)
         }
     });
     hashes.fold(0, u32::wrapping_add)

@@ -198,10 +198,12 @@ impl LogsVisitor for LineCollector {
     fn time_range(&mut self) -> (i64, i64) {
         let last_ns = self.heap.peek().filter(|_| self.heap.len() >= self.limit).map(|last| last.position.0);
         let cutoffs = [last_ns, self.cutoff_ns].into_iter().flatten();
-        match self.forward {
-            _ if self.limit == 0 => (i64::MAX, i64::MIN),
-            true => (i64::MIN, cutoffs.min().unwrap_or(i64::MAX)),
-            false => (cutoffs.max().unwrap_or(i64::MIN), i64::MAX),
+        if self.limit == 0 {
+            (i64::MAX, i64::MIN)
+        } else if self.forward {
+            (i64::MIN, cutoffs.min().unwrap_or(i64::MAX))
+        } else {
+            (cutoffs.max().unwrap_or(i64::MIN), i64::MAX)
         }
     }
 

@@ -57,10 +57,12 @@ pub(crate) fn encode_levels(rollup: &SpanRollup, span_count: u64, force: bool) -
                 if !force && is_unchanged && rollup.cell_count() as u64 / 8 * 7 > max_bytes {
                     return None;
                 }
-                let encoded = match is_unchanged {
-                    _ if *resolution == COARSEST_RESOLUTION => coarsest.clone()?,
-                    true => encode(rollup),
-                    false => encode(&SpanRollup::merge([rollup], *resolution)),
+                let encoded = if *resolution == COARSEST_RESOLUTION {
+                    coarsest.clone()?
+                } else if is_unchanged {
+                    encode(rollup)
+                } else {
+                    encode(&SpanRollup::merge([rollup], *resolution))
                 };
                 (force || encoded.len() as u64 <= max_bytes).then_some(encoded)
             },
