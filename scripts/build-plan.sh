@@ -4,9 +4,9 @@ set -eu
 cd "$(dirname "$0")/.."
 . scripts/environment.sh
 
-# The measurements in docs/internals/build.md, in CPU-seconds.
+# CPU-seconds, measured as described in docs/internals/build.md. RocksDB was compiled on faster cores.
 DEV_SECONDS=2030
-RELEASE_SECONDS=4540
+RELEASE_SECONDS=5830
 ROCKSDB_SECONDS=350
 ROCKSDB_CRATE_SECONDS=1800
 # More jobs do not shorten the longest chain of crates.
