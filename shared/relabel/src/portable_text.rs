@@ -12,7 +12,7 @@ const COMMENT_PREFIX: &str = "# ";
 /// Each of these ends a comment.
 const LINE_BREAKS: [char; 2] = ['\n', '\r'];
 
-/// Returns valid write relabeling rules as a text that the previous release reads. Standard YAML is unchanged.
+/// Returns valid write relabeling rules as YAML that the previous release reads. Standard YAML is unchanged.
 ///
 /// Returns `None` if the result would exceed the size limit, or `text` has a character that a comment cannot hold.
 #[must_use]

@@ -82,7 +82,7 @@ pub(super) fn read(files: &dyn WalFileSystem, segment: &SegmentFile) -> Option<S
     (matches_summary && read_at(scanned.len, 1).is_err()).then_some(scanned)
 }
 
-/// Removes the summaries that belong to no segment in `closed`. Releases before 0.3.0 left them behind.
+/// Removes the summaries that belong to no segment in `closed`. Releases before 0.3.0 did not remove them.
 pub(super) fn remove_orphans(
     files: &dyn WalFileSystem,
     dir: &Path,
