@@ -197,7 +197,7 @@ pub(crate) async fn run(role: NodeRole, mut process: ProcessContext, shutdown: S
     let _lock = if role.is_stateful() { Some(data_dir::lock(&process.settings.data_dir)?) } else { None };
     if matches!(role, NodeRole::All | NodeRole::Querier) {
         stored_retention::sync_data_dir(&mut process.settings)?;
-        class_assignments::sync_data_dir(&mut process.settings)?;
+        class_assignments::load(&mut process.settings)?;
     }
 
     let web_config = WebConfigFile::open(&process.settings.web_config)?;
@@ -420,9 +420,11 @@ async fn start_querier(
         cold_storage: process.settings.cold_storage()?,
     };
 
-    tricord_querier::start_with_gate(startup_gate, config, deps, process.backend_shutdown.clone())
-        .await
-        .context("data node")
+    let shutdown = process.backend_shutdown.clone();
+    let querier =
+        tricord_querier::start_with_gate(startup_gate, config, deps, shutdown).await.context("data node")?;
+    class_assignments::store(&process.settings)?;
+    Ok(querier)
 }
 
 fn start_ingester(

@@ -94,8 +94,8 @@ async fn tenant_with_data_moves_to_a_longer_class_only_after_finalization() -> R
     let error = format!("{:#}", single.restart().await.expect_err("0.3.0 would expire the data early"));
     ensure!(error.contains("longer retention class for the tenant default until the upgrade"), "{error}");
 
-    // A tenant without data can have any class.
-    assign("default")?;
+    // The rejected class is not stored, so omitting it is enough. A tenant without data can have any class.
+    assign("''")?;
     single.restart().await?;
     wait_for_state(&single, "reversible", PREVIOUS_FORMAT).await?;
     run_tricord(&["cluster", "finalize", "--metadata", single.rpc()]).await?;

@@ -414,7 +414,7 @@ async fn open_store(config: &Config, defer_replay: bool) -> Result<Arc<Store>, E
         {
             let feature = format!("a longer retention class for the tenant {tenant}");
             let message = not_finalized_message(&feature);
-            return Err(Error::Config(format!("{message}; until then, assign its previous class")));
+            return Err(Error::Config(format!("undo the change of retention_class first: {message}")));
         }
         Ok(store)
     })

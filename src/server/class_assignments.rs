@@ -144,8 +144,8 @@ fn restore_class(
     Ok(true)
 }
 
-/// Completes `settings` with the assignments of the previous start, and stores the result.
-pub(super) fn sync_data_dir(settings: &mut Settings) -> Result<()> {
+/// Completes `settings` with the assignments of the previous start.
+pub(super) fn load(settings: &mut Settings) -> Result<()> {
     let path = settings.data_dir.join(FILE_NAME);
     let describe_error =
         || format!("cannot read {}; check the retention_class settings and delete the file", path.display());
@@ -165,11 +165,19 @@ pub(super) fn sync_data_dir(settings: &mut Settings) -> Result<()> {
     let mut previous: Vec<PreviousClasses> = previous.unwrap_or_default();
     previous.extend(stored.and_then(|stored| current.start_grace_period(&stored, until)));
     previous.retain(|classes| classes.until > now);
+    settings.querier.previous_classes = previous;
+    Ok(())
+}
+
+/// Stores the assignments. Call it after the data node has accepted them, so that a rejected change leaves no trace.
+pub(super) fn store(settings: &Settings) -> Result<()> {
+    let current = ClassAssignments::from_settings(settings)?;
+    let path = settings.data_dir.join(FILE_NAME);
 
     // The grace period is stored first, so that a crash cannot skip it.
-    let result = json_file::write_if_changed(&previous_path, &previous)
+    let previous_path = settings.data_dir.join(PREVIOUS_FILE_NAME);
+    let result = json_file::write_if_changed(&previous_path, &settings.querier.previous_classes)
         .and_then(|()| json_file::write_if_changed(&path, &current));
-    settings.querier.previous_classes = previous;
 
     // A full disk must not prevent the start.
     if let Err(error) = result {
@@ -193,7 +201,8 @@ mod tests {
 
         for limits in starts {
             settings.ingester.limits = tricord_yaml::from_str(limits).unwrap();
-            sync_data_dir(&mut settings).unwrap();
+            load(&mut settings).unwrap();
+            store(&settings).unwrap();
         }
 
         let limits = settings.ingester.limits.for_tenant(&Tenant::new("audit").unwrap());
