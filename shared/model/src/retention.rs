@@ -27,6 +27,12 @@ impl RetentionClass {
     /// class can have this name.
     pub const ARCHIVE: &'static str = ".archive";
 
+    /// Returns the retention period in milliseconds, or `i64::MAX` if data is kept forever.
+    #[must_use]
+    pub fn max_age_ms(&self) -> i64 {
+        self.period_ms.unwrap_or(i64::MAX)
+    }
+
     /// Returns the timestamp in milliseconds before which data has expired, or `i64::MIN` if data is kept
     /// forever.
     #[must_use]
@@ -200,8 +206,8 @@ impl RetentionPolicy {
         parse: impl Fn(&str) -> Result<Vec<Matcher>, E>,
     ) -> Result<Self, ConfigError> {
         let period_ms = |tenant: Option<&Tenant>| match tenant {
-            Some(tenant) => self.class_for(tenant).period_ms.unwrap_or(i64::MAX),
-            None => self.classes.iter().map(|class| class.period_ms.unwrap_or(i64::MAX)).max().unwrap_or(0),
+            Some(tenant) => self.class_for(tenant).max_age_ms(),
+            None => self.classes.iter().map(RetentionClass::max_age_ms).max().unwrap_or(0),
         };
         let downsampling = DownsamplingPolicy::new(rules, &period_ms, parse)?;
         Ok(Self { downsampling, ..self })
@@ -240,18 +246,33 @@ impl RetentionPolicy {
         });
 
         // The current class is last, so that it wins a tie.
-        let longest =
-            previous_classes.chain([current]).max_by_key(|class| class.period_ms.unwrap_or(i64::MAX));
-        longest.unwrap_or(current)
+        previous_classes.chain([current]).max_by_key(|class| class.max_age_ms()).unwrap_or(current)
     }
 
     /// Returns whether a recent change has moved a tenant from the class `name` to a longer class.
     #[must_use]
     pub fn has_moved_to_longer_class(&self, tenant: &Tenant, name: &str) -> bool {
-        let period_ms = |class: &RetentionClass| class.period_ms.unwrap_or(i64::MAX);
-        let is_shorter = |class| period_ms(class) < period_ms(self.class_for(tenant));
         self.previous.iter().any(|previous| previous.class_name(tenant) == name)
-            && self.classes.iter().any(|class| class.name == name && is_shorter(class))
+            && self.is_shorter(name, self.class_for(tenant))
+    }
+
+    /// Returns whether [`Self::has_moved_to_longer_class`] can be true for any tenant.
+    #[must_use]
+    pub fn has_moves_to_longer_class(&self, name: &str) -> bool {
+        self.previous.iter().any(|previous| {
+            let fallbacks = [(&previous.unnamed, self.unnamed), (&previous.named, self.named)];
+            let mut listed = previous
+                .tenants
+                .keys()
+                .chain(self.tenants.keys())
+                .flat_map(|name| Tenant::new(name.as_str()));
+            fallbacks.iter().any(|(old, new)| *old == name && self.is_shorter(name, &self.classes[*new]))
+                || listed.any(|tenant| self.has_moved_to_longer_class(&tenant, name))
+        })
+    }
+
+    fn is_shorter(&self, name: &str, other: &RetentionClass) -> bool {
+        self.classes.iter().any(|class| class.name == name && class.max_age_ms() < other.max_age_ms())
     }
 
     /// Returns the built-in class of archives.
@@ -274,7 +295,7 @@ impl RetentionPolicy {
 
     /// Returns the log retention rules that apply to a tenant and are shorter than the period of its class.
     pub fn log_rules_for<'r>(&'r self, tenant: &'r Tenant) -> impl Iterator<Item = &'r LogRetention> + 'r {
-        let period_ms = self.class_for(tenant).period_ms.unwrap_or(i64::MAX);
+        let period_ms = self.class_for(tenant).max_age_ms();
         self.logs.iter().filter(move |rule| {
             !tenant.is_archive()
                 && rule.tenant.as_deref().is_none_or(|name| name == tenant.as_str())

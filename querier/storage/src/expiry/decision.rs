@@ -44,7 +44,7 @@ impl ExpiryTarget {
     pub fn ages(policy: &RetentionPolicy) -> ExpiryAges {
         let mut ages = ExpiryAges::from([(Self::Clock, 0)]);
         for class in policy.classes() {
-            ages.insert(Self::Class(class.name.clone()), class.period_ms.unwrap_or(i64::MAX));
+            ages.insert(Self::Class(class.name.clone()), class.max_age_ms());
         }
         for rule in policy.log_rules() {
             ages.insert(Self::from_log_rule(rule), rule.period.as_millis().cast_signed());

@@ -40,6 +40,10 @@ impl Store {
             for (window_ms, entries) in manifest {
                 for entry in entries {
                     let class = core.classes.name(entry.class).unwrap_or_default();
+                    if !core.config.retention.has_moves_to_longer_class(class) {
+                        continue;
+                    }
+
                     let sources = vec![(window_ms, entry)];
                     let input = ShardSources { handle: Arc::clone(&handle), sources, tombstones: Vec::new() };
                     let has_moved =
