@@ -242,11 +242,11 @@ impl HeadScan<'_> {
     }
 
     /// Visits the values of a label in sorted order, each with its series, until `visit` breaks. Returns whether it
-    /// has visited all values.
+    /// has visited all values. `visit` continues with the number of series IDs that it has read.
     pub(super) fn visit_values(
         &mut self,
         name: &str,
-        mut visit: impl FnMut(&Shard, &Arc<str>, &RoaringBitmap) -> ControlFlow<()>,
+        mut visit: impl FnMut(&Shard, &Arc<str>, &RoaringBitmap) -> ControlFlow<(), u64>,
     ) -> Result<bool, Error> {
         let mut next: Option<Arc<str>> = None;
         loop {
@@ -261,10 +261,8 @@ impl HeadScan<'_> {
                     next = Some(Arc::clone(value));
                     break;
                 }
-                self.budget = self.budget.saturating_sub(postings_cost(ids));
-                if visit(shard, value, ids).is_break() {
-                    return Ok(false);
-                }
+                let ControlFlow::Continue(id_count) = visit(shard, value, ids) else { return Ok(false) };
+                self.budget = self.budget.saturating_sub(postings_cost(id_count));
             }
             if next.is_none() {
                 return Ok(true);
@@ -276,7 +274,7 @@ impl HeadScan<'_> {
     pub(super) fn select(&mut self, matchers: &[Matcher]) -> Result<RoaringBitmap, Error> {
         let Some(tenant) = self.tenant else { return Ok(RoaringBitmap::new()) };
         let (mut ids, postponed) = self.shard.registry.select_within(tenant, matchers, &mut self.budget);
-        self.spend(postings_cost(&ids))?;
+        self.spend(postings_cost(ids.len()))?;
 
         for matcher in postponed {
             if !self.filter_by_values(&mut ids, matcher)? {
@@ -300,14 +298,16 @@ impl HeadScan<'_> {
         let mut differing = RoaringBitmap::new();
         let mut posting_count = 0;
         let is_complete = self.visit_values(&matcher.name, |_, value, series_ids| {
-            if matcher.matches(value) != matches_empty {
-                posting_count += series_ids.len();
-                if posting_count > max_postings {
-                    return ControlFlow::Break(());
-                }
-                differing.extend(series_ids.iter());
+            if matcher.matches(value) == matches_empty {
+                return ControlFlow::Continue(0);
             }
-            ControlFlow::Continue(())
+
+            posting_count += series_ids.len();
+            if posting_count > max_postings {
+                return ControlFlow::Break(());
+            }
+            differing.extend(series_ids.iter());
+            ControlFlow::Continue(series_ids.len())
         })?;
 
         if !is_complete {
@@ -322,6 +322,6 @@ impl HeadScan<'_> {
     }
 }
 
-fn postings_cost(ids: &RoaringBitmap) -> usize {
-    1 + ids.len() as usize / ITEMS_PER_COST
+fn postings_cost(id_count: u64) -> usize {
+    1 + id_count as usize / ITEMS_PER_COST
 }

@@ -100,7 +100,7 @@ impl ShardCardinality {
             let mut values = ValueCounts::new();
             scan.visit_values(&name, |_, value, ids| {
                 values.push((Arc::clone(value), ids.len()));
-                ControlFlow::Continue(())
+                ControlFlow::Continue(ids.len())
             })?;
             labels.push((name, values));
         }

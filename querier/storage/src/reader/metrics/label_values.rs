@@ -255,65 +255,66 @@ impl StoreReader {
 
         let selected = (!matchers.is_empty()).then_some(&ids);
         if let Some(label) = collector.label {
-            return self.visit_head_values(scan, label, selected, range, collector.until, |value| {
-                collector.add(value);
-                ControlFlow::Continue(())
-            });
+            return self.collect_from_postings(scan, label, selected, range, collector);
         }
 
         let mut previous: Option<Arc<str>> = None;
         while let Some(name) = scan.next_name(previous.as_deref())? {
             if !collector.collected.contains(&*name) {
-                self.visit_head_values(scan, &name, selected, range, None, |_| {
-                    collector.add(&name);
-                    ControlFlow::Break(())
-                })?;
+                self.collect_from_postings(scan, &name, selected, range, collector)?;
             }
             previous = Some(name);
         }
         Ok(())
     }
 
-    /// Visits the values of `label` up to `until` whose series have data in a memtable that overlaps the range, in
-    /// unspecified order, until `visit` breaks. If `selected` is set, only its series count.
-    fn visit_head_values(
+    /// Collects the label `name`, or its values, from the series that have data in a memtable that overlaps the range.
+    /// If `selected` is set, only its series count.
+    fn collect_from_postings(
         &self,
         scan: &mut HeadScan<'_>,
-        label: &str,
+        name: &str,
         selected: Option<&RoaringBitmap>,
         range: TimeRange,
-        until: Option<&str>,
-        mut visit: impl FnMut(&str) -> ControlFlow<()>,
+        collector: &mut LabelCollector<'_>,
     ) -> Result<(), Error> {
+        let wants_values = collector.label.is_some();
         // The first series of a postings list usually qualifies. The rest of a long list is checked afterwards.
-        let mut undecided: Vec<(Arc<str>, RoaringBitmap)> = Vec::new();
-        let mut flow = ControlFlow::Continue(());
-        scan.visit_values(label, |shard, value, series_ids| {
-            if until.is_some_and(|until| **value > *until) {
+        let mut undecided: Vec<(String, RoaringBitmap)> = Vec::new();
+        scan.visit_values(name, |shard, value, series_ids| {
+            let string = if wants_values { &**value } else { name };
+            if collector.is_past_end(string) {
                 return ControlFlow::Break(());
             }
+            // Shards mostly have the same values.
+            if collector.collected.contains(string) {
+                return if wants_values { ControlFlow::Continue(0) } else { ControlFlow::Break(()) };
+            }
+
             let candidates = match selected {
                 None => Cow::Borrowed(series_ids),
-                Some(selected) if series_ids.is_disjoint(selected) => return ControlFlow::Continue(()),
+                Some(selected) if series_ids.is_disjoint(selected) => {
+                    return ControlFlow::Continue(series_ids.len());
+                }
                 Some(selected) => Cow::Owned(series_ids & selected),
             };
 
             let tables = self.head_tables(shard, range);
             if candidates.iter().take(MAX_PROBED_SERIES).any(|id| tables.has_series(id)) {
-                flow = visit(value);
+                collector.collected.insert(string.to_owned());
             } else if candidates.len() > MAX_PROBED_SERIES as u64 {
-                undecided.push((Arc::clone(value), candidates.into_owned()));
+                undecided.push((string.to_owned(), candidates.into_owned()));
             }
-            flow
+            ControlFlow::Continue(series_ids.len())
         })?;
 
-        for (value, candidates) in undecided {
+        for (string, candidates) in undecided {
             let has_data = |shard: &Shard, chunk: &[u32]| {
                 let tables = self.head_tables(shard, range);
                 chunk.iter().any(|id| tables.has_series(*id))
             };
-            if flow.is_continue() && scan.has_any(&candidates, has_data)? {
-                flow = visit(&value);
+            if !collector.collected.contains(&string) && scan.has_any(&candidates, has_data)? {
+                collector.collected.insert(string);
             }
         }
         Ok(())
