@@ -300,24 +300,35 @@ impl ShardRouter {
 
     /// Returns a shard's batch writer, first starting a new batch if `additional_bytes` would not fit into
     /// the current one.
+    #[inline]
     fn writer_for(&mut self, shard: ShardId, additional_bytes: usize) -> &mut BatchWriter {
-        if self.builders.get(self.last_builder).is_none_or(|builder| builder.shard != shard) {
-            self.last_builder = *self.builder_by_shard.entry(shard).or_insert_with(|| {
-                let capacity = self.initial_capacity_bytes + additional_bytes;
-                let batch = BatchWriter::with_capacity(capacity.min(MAX_INITIAL_CAPACITY_BYTES));
-                self.builders.push(ShardBatchBuilder {
-                    shard,
-                    batch,
-                    series: 0,
-                    auxiliary_series: Vec::new(),
-                    origins: OriginWriter::default(),
-                    records: 0,
-                    profiles: 0,
-                    finished_batches: 0,
-                });
-                self.builders.len() - 1
-            });
+        let has_room = |builder: &ShardBatchBuilder| {
+            builder.shard == shard && builder.batch.len() + additional_bytes <= TARGET_BATCH_BYTES
+        };
+        if !self.builders.get(self.last_builder).is_some_and(has_room) {
+            self.select_builder(shard, additional_bytes);
         }
+        &mut self.builders[self.last_builder].batch
+    }
+
+    /// Points `last_builder` at the builder of `shard`, and finishes its batch if `additional_bytes` do not fit.
+    #[inline(never)]
+    fn select_builder(&mut self, shard: ShardId, additional_bytes: usize) {
+        self.last_builder = *self.builder_by_shard.entry(shard).or_insert_with(|| {
+            let capacity = self.initial_capacity_bytes + additional_bytes;
+            let batch = BatchWriter::with_capacity(capacity.min(MAX_INITIAL_CAPACITY_BYTES));
+            self.builders.push(ShardBatchBuilder {
+                shard,
+                batch,
+                series: 0,
+                auxiliary_series: Vec::new(),
+                origins: OriginWriter::default(),
+                records: 0,
+                profiles: 0,
+                finished_batches: 0,
+            });
+            self.builders.len() - 1
+        });
 
         let builder = &mut self.builders[self.last_builder];
         if !builder.batch.is_empty() && builder.batch.len() + additional_bytes > TARGET_BATCH_BYTES {
@@ -325,7 +336,6 @@ impl ShardRouter {
             push_to_round(&mut self.routed.rounds, round, builder.take_batch());
             builder.finished_batches = round + 1;
         }
-        &mut builder.batch
     }
 
     /// Returns the encoded size in bytes of the data added so far, excluding metric metadata.

@@ -10,17 +10,19 @@ impl ShardRouter {
     /// Returns the exemplars to store, or `None` if no rule can change them.
     #[inline]
     pub(super) fn rewrite_exemplars(&mut self, exemplars: &[Exemplar]) -> Option<Vec<Exemplar>> {
-        if exemplars.is_empty() || (self.exemplar_masks.is_none() && self.write_rules.is_none()) {
-            return None;
-        }
+        let has_rules = self.exemplar_masks.is_some() || self.write_rules.is_some();
+        (has_rules && !exemplars.is_empty()).then(|| self.apply_exemplar_rules(exemplars))
+    }
 
+    #[inline(never)]
+    fn apply_exemplar_rules(&mut self, exemplars: &[Exemplar]) -> Vec<Exemplar> {
         let mut exemplars = exemplars.to_vec();
         exemplars.iter_mut().for_each(|exemplar| self.drop_exemplar_labels(exemplar));
         if let Some(masks) = &mut self.exemplar_masks {
             let rejected = &mut self.routed.invalid;
             exemplars.retain_mut(|exemplar| masks.mask_exemplar(&mut exemplar.labels, rejected));
         }
-        Some(exemplars)
+        exemplars
     }
 
     fn drop_exemplar_labels(&self, exemplar: &mut Exemplar) {

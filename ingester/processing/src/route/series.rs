@@ -162,6 +162,7 @@ impl ShardRouter {
 
     /// Like [`Self::writer_for`], but also counts the series that the caller is about to write. A delta series
     /// that write relabeling has changed is sent without an origin, because the rules may add up senders on purpose.
+    #[inline(always)]
     fn writer_for_series(
         &mut self,
         shard: ShardId,
@@ -191,7 +192,7 @@ impl ShardRouter {
         let mut exemplars = data.exemplars;
         let mut fingerprint = 0;
         while !unwritten.is_empty() || !exemplars.is_empty() {
-            let mut size = label_bytes + exemplar_bytes(exemplars);
+            let mut size = label_bytes + exemplars.iter().map(exemplar_bytes).sum::<usize>();
             let exceeds_target = |sample: &Sample| {
                 size += sample_bytes(sample);
                 size > TARGET_BATCH_BYTES
@@ -242,13 +243,12 @@ fn sample_bytes(sample: &Sample) -> usize {
     }
 }
 
+#[inline]
 fn data_bytes(data: &SeriesData<'_>) -> usize {
-    data.samples.iter().map(sample_bytes).sum::<usize>() + exemplar_bytes(data.exemplars)
+    data.samples.iter().map(sample_bytes).chain(data.exemplars.iter().map(exemplar_bytes)).sum()
 }
 
-fn exemplar_bytes(exemplars: &[Exemplar]) -> usize {
-    let labels = |exemplar: &Exemplar| -> usize {
-        exemplar.labels.iter().map(|(name, value)| name.len() + value.len() + 4).sum()
-    };
-    exemplars.iter().map(|exemplar| labels(exemplar) + 20).sum()
+#[inline(never)]
+fn exemplar_bytes(exemplar: &Exemplar) -> usize {
+    20 + exemplar.labels.iter().map(|(name, value)| name.len() + value.len() + 4).sum::<usize>()
 }

@@ -215,6 +215,7 @@ fn encode_key(signal: Signal, identity: &[(&str, &str)], key: &mut Vec<u8>) {
 
 impl Record {
     /// Adds bounds to their bucket, and returns the number of bytes that were allocated.
+    #[inline(never)]
     fn insert(&mut self, bounds: TimeBounds) -> usize {
         let capacity = self.buckets.capacity();
         let bucket = bucket_number(bounds.first_ms);

@@ -247,6 +247,7 @@ impl SampleEncoder {
     }
 
     /// Appends a sample that changes the step or the layout, or whose difference is at least 32 bits wide.
+    #[inline(never)]
     fn push_slow(&mut self, chunks: &mut ChunkPool, step: u32, value: f64, fitted: Option<u64>) {
         let (kind, time) = match i8::try_from(step.wrapping_sub(self.step).cast_signed()) {
             Ok(0) => (SAME_STEP, 0),

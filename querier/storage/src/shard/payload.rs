@@ -212,15 +212,21 @@ impl<'a> PayloadReader<'a> {
     /// Decodes the next series if it has no labels and one plain sample, as most do. Returns `None` if no
     /// series remains or [`PayloadReader::next`] must decode it. This avoids building a [`DecodedSeries`],
     /// which would cost more than the decoding.
-    #[inline]
+    // A result that is returned through memory stalls store forwarding in the caller's loop.
+    #[inline(always)]
     pub(crate) fn next_single_sample(&mut self) -> Result<Option<SingleSample>, Error> {
         let Some(remaining_series) = self.remaining_series.checked_sub(1) else { return Ok(None) };
         let mut input = self.input.clone();
         let flags = input.u8()?;
-        if flags & !IS_NEXT_ID != IS_SINGLE {
+        if !matches!(flags & !IS_NEXT_ID, IS_SINGLE | IS_PLAIN) {
             return Ok(None);
         }
-        let id_delta = if flags == IS_SINGLE { input.i64()? } else { 1 };
+
+        let id_delta = if flags & IS_NEXT_ID == 0 { input.i64()? } else { 1 };
+        if flags & IS_PLAIN != 0 {
+            let 1 = input.u64()? else { return Ok(None) };
+            self.base_ms = self.base_ms.wrapping_add(input.i64()?);
+        }
         let value = input.f64()?;
         (self.input, self.remaining_series) = (input, remaining_series);
         Ok(Some(SingleSample { id: self.advance_id(id_delta)?, t_ms: self.base_ms, value }))

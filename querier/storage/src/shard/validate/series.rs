@@ -29,23 +29,19 @@ impl Shard {
         let mut slot_hint = 0;
         let mut lookups = Vec::with_capacity(series.len());
         for view in series {
-            lookups.push(match self.registry.find(tenant, view.fingerprint, slot_hint) {
-                Some(slot) => {
-                    slot_hint = slot + 1;
-                    SeriesLookup::Known(slot)
+            if let Some(slot) = self.registry.find(tenant, view.fingerprint, slot_hint) {
+                slot_hint = slot + 1;
+                lookups.push(SeriesLookup::Known(slot));
+            } else if matches!(view.labels, LabelsView::Omitted) {
+                let is_accepted = |sample: Sample| accepted_range.contains(&sample.t_ms);
+                if view.samples().iter().any(is_accepted) || !view.exemplars().is_empty() {
+                    return Err(Error::UnknownSeries(self.id));
                 }
-                None if matches!(view.labels, LabelsView::Omitted) => {
-                    let is_accepted = |sample: Sample| accepted_range.contains(&sample.t_ms);
-                    if view.samples().iter().any(is_accepted) || !view.exemplars().is_empty() {
-                        return Err(Error::UnknownSeries(self.id));
-                    }
-                    SeriesLookup::Rejected
-                }
-                None => SeriesLookup::New(
-                    view.decode_labels()
-                        .map_err(|error| Error::Invalid(format!("cannot decode series labels: {error}")))?,
-                ),
-            });
+                lookups.push(SeriesLookup::Rejected);
+            } else {
+                let to_error = |error| Error::Invalid(format!("cannot decode series labels: {error}"));
+                lookups.push(SeriesLookup::New(view.decode_labels().map_err(to_error)?));
+            }
         }
         Ok(lookups)
     }
