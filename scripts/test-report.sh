@@ -30,7 +30,7 @@ count_results() {
 stage() {
     local name=$1 log="$report/log" started=$SECONDS status=passed passed failed reason
     echo "=== $name"
-    "${@:2}" 2>&1 | tee "$log" || status=FAILED
+    { "${@:2}" 2> >(tee "$report/errors"); } | tee "$log" || status=FAILED
 
     read -r passed failed < <(count_results "$log")
     if [ $status = passed ]; then
@@ -38,7 +38,7 @@ stage() {
     else
         failed=$((failed > 0 ? failed : 1))
         sed -nE -e '/^ *Summary /,$ s/^ *(FAIL|TIMEOUT|SIG)[^]]*\] (\([ 0-9/]*\) )?//p' -e 's/^ *not ok [0-9]+ - //p' "$log" |
-            grep . >>"$report/failures" || echo "$name" >>"$report/failures"
+            grep . >>"$report/failures" || { echo "$name" && tail -n 20 "$report/errors"; } >>"$report/failures"
     fi
     while read -r reason; do skip unexpected "$reason"; done < <(sed -n 's/^SKIPPED: //p' "$log")
 
@@ -57,7 +57,7 @@ summarize() {
     fi
     if [ -s "$report/failures" ]; then
         echo "Failed:"
-        sort -u "$report/failures" | sed 's/^/  /'
+        awk '!seen[$0]++ { print "  " $0 }' "$report/failures"
     fi
 
     echo "$total_passed passed, $total_failed failed, $(($(wc -l <"$report/skips"))) skipped"
