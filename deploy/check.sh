@@ -31,7 +31,9 @@ run_processes() {
   export TRICORD=$TRICORD_BINARY
   trap wait EXIT
   tests/packages.sh &
-  tests/kubernetes.sh base single zones
+  if [ -n "${SAMPLE:-}" ]; then tests/kubernetes.sh base; else tests/kubernetes.sh base single zones; fi
+  promtool test rules monitoring/alerts_test.yaml
+  "$TRICORD" rules test monitoring/patrol_test.yaml
   wait $!
   # This check runs alone, because it expects a cluster that is healthy throughout.
   tests/monitoring.py

@@ -6,7 +6,7 @@
 # are run by hand.
 #
 # With WITH_LINT=1, `make lint` runs concurrently with the tests and is part of the summary. With SAMPLE=1, `make test-all` omits the
-# tests with other programs that integration/ci-sample.txt does not list.
+# tests with other programs that integration/ci-sample.txt does not list, and runs only the base on Kubernetes.
 set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/environment.sh
@@ -98,17 +98,19 @@ compiler_pid=$!
 scripts/install-deps.sh nextest ui
 [[ $suite =~ soak|pipelines ]] || stage "web UI unit tests" npm --prefix ui/web test
 wait "$compiler_pid"
-[ "$suite" != test ] || scripts/test.sh --record "$report" --test integration
 
-# These stages need nothing else, so the remaining tests are compiled whenever they leave a core idle.
-nice -n 19 scripts/test.sh --cargo --no-run &
-compiler_pid=$!
-case "$suite" in
+if [ "$suite" = test ]; then
+    # The remaining tests are compiled whenever the integration tests leave a core idle.
+    scripts/test.sh --record "$report" --test integration
+    nice -n 19 scripts/test.sh --cargo --no-run &
+    compiler_pid=$!
     # Idle clusters and polling use CPU time for as long as a test lasts, so more concurrent tests would only add to the total.
-    test) stage "Rust integration tests" run_rust_tests --test-threads 5 ;;
-    test-all) stage "deployment checks" env TRICORD_BINARY="$BUILT_BINARY" TRICORD="$BUILT_BINARY" deploy/check.sh ;;
-esac
-wait "$compiler_pid"
+    stage "Rust integration tests" run_rust_tests --test-threads 5
+    wait "$compiler_pid"
+elif [ "$suite" = test-all ]; then
+    # No compiler runs meanwhile, because these checks have timeouts and expect a healthy cluster.
+    stage "deployment checks" env TRICORD_BINARY="$BUILT_BINARY" deploy/check.sh
+fi
 
 scripts/test.sh --record "$report"
 select_ignored_tests

@@ -1,7 +1,7 @@
 #!/usr/bin/env python3
 """Runs the queries of all dashboards and alerts on a busy, healthy cluster: on what it stores about itself, and on what
-Prometheus scrapes from it. Every panel must show something, and no alert may fire. Rules have tests of their own, and
-every alert its entry in the runbook."""
+Prometheus scrapes from it. Every panel must show something, and no alert may fire. Every alert must have
+its entry in the runbook."""
 
 import contextlib
 import json
@@ -11,12 +11,11 @@ import pathlib
 import re
 import shutil
 import signal
-import subprocess
 import sys
 import tempfile
 import urllib.parse
 
-from busy_cluster import TOKEN, Load, binary, cluster, free_ports, http, running, until
+from busy_cluster import TOKEN, Load, cluster, free_ports, http, running, until
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
 MONITORING = ROOT / "deploy/monitoring"
@@ -202,8 +201,6 @@ def main():
         command = ["prometheus", f"--config.file={scrape_config(folder, rows)}",
                    f"--storage.tsdb.path={folder}/prometheus", f"--web.listen-address=127.0.0.1:{port + 80}"]
         stack.enter_context(running(command, f"{folder}/prometheus.log"))
-        tests = stack.enter_context(subprocess.Popen(["promtool", "test", "rules", MONITORING / "alerts_test.yaml"]))
-        patrol = stack.enter_context(subprocess.Popen([binary(), "rules", "test", MONITORING / "patrol_test.yaml"]))
 
         with Load(rows) as load:
             check_panels([own, scraped], load)
@@ -212,10 +209,6 @@ def main():
         check_trouble([own, scraped], alerts, rows)
         check_names(rows, alerts)
         check_runbook(alerts)
-        if tests.wait() != 0:
-            sys.exit("alerts do not fire as they should")
-        if patrol.wait() != 0:
-            sys.exit("the patrol does not see what it should")
 
 
 if __name__ == "__main__":
