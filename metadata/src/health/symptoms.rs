@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use tricord_metadata_client::probes::{HISTORY_INTERVALS, OUTLIER_FACTOR, baseline_ms, highest_latency_ms};
+use tricord_metadata_client::probes::{HISTORY_INTERVALS, OUTLIER_FACTOR, find_baseline, highest_latency_ms};
 use tricord_model::{NodeId, named_enum};
 use tricord_routing::Demotion;
 use tricord_wire::proto::metadata::{HealthReport, ProbeResults};
@@ -68,9 +68,9 @@ pub(super) fn find(monitor: &HealthMonitor, state: &ClusterState, now_ms: u64) -
         SymptomFinder { monitor, state, now_ms, symptoms: BTreeMap::new(), slow_intervals: BTreeMap::new() };
     let reports = || monitor.reports.values().map(|(_, report)| report);
 
-    let disk_baseline_ms = baseline_ms(reports().filter_map(|report| report.disk.as_ref()));
+    let (disk_baseline_ms, intervals) = find_baseline(reports().filter_map(|report| report.disk.as_ref()));
     for report in reports() {
-        finder.check_disk(report, disk_baseline_ms);
+        finder.check_disk(report, disk_baseline_ms, intervals);
         finder.check_peers(report);
     }
     finder.check_flapping();
@@ -128,7 +128,7 @@ impl SymptomFinder<'_> {
         latencies.filter(|(_, latency_ms)| **latency_ms > threshold_ms).map(|(index, _)| 1 << index).sum()
     }
 
-    fn check_disk(&mut self, report: &HealthReport, baseline_ms: u64) {
+    fn check_disk(&mut self, report: &HealthReport, baseline_ms: u64, intervals: usize) {
         let node = NodeId(report.node);
         let Some(disk) = &report.disk else { return };
 
@@ -141,9 +141,7 @@ impl SymptomFinder<'_> {
             );
         } else if self.is_unresponsive(disk, baseline_ms) {
             self.add(node, node, FaultKind::HungDisk, "its disk does not respond".to_owned());
-        } else if self.find_slow_intervals(disk, baseline_ms, HISTORY_INTERVALS).count_ones()
-            >= MIN_SLOW_INTERVALS
-        {
+        } else if self.find_slow_intervals(disk, baseline_ms, intervals).count_ones() >= MIN_SLOW_INTERVALS {
             let detail = format!(
                 "its disk needs up to {} ms to sync, and other disks {baseline_ms} ms",
                 highest_latency_ms(disk)

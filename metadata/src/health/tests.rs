@@ -130,6 +130,22 @@ fn common_faults_demote_no_node() {
 }
 
 #[test]
+fn restarted_node_is_no_baseline_for_earlier_intervals() {
+    for (observer, expected) in [(1, "2 slow_network"), (2, "2 slow_disk")] {
+        let mut fixture = Fixture::new();
+        assert_eq!(fixture.run(8, |_, _| Some(300)), "");
+
+        fixture.histories[1].remove(&NodeId(3));
+        fixture.disks[1] = ProbeHistory::default();
+        fixture.disks[3] = ProbeHistory::default();
+
+        let latency = |from: u64, to: u64| Some(if (from, to) == (observer, 2) { 300 } else { 0 });
+        assert_eq!(fixture.run(3, latency), "");
+        assert_eq!(fixture.run(1, latency), expected);
+    }
+}
+
+#[test]
 fn survivor_of_two_crashes_is_not_demoted() {
     let mut fixture = Fixture::new();
     fixture.silent = vec![2, 3];

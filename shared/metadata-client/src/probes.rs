@@ -105,11 +105,15 @@ pub fn highest_latency_ms(results: &ProbeResults) -> u64 {
     results.latencies_ms.iter().copied().max().unwrap_or(0)
 }
 
-/// Returns the lower median of the highest latencies. It rises with a load that affects most nodes.
-pub fn baseline_ms<'a>(results: impl Iterator<Item = &'a ProbeResults>) -> u64 {
-    let mut latencies_ms: Vec<u64> = results.map(highest_latency_ms).collect();
-    latencies_ms.sort_unstable();
-    latencies_ms.get(latencies_ms.len().saturating_sub(1) / 2).copied().unwrap_or(0)
+/// Returns the lower median of the highest latencies, which rises with a load that affects most nodes, and the number
+/// of recent intervals that it covers. A node that has just started is no baseline for the intervals before its start.
+pub fn find_baseline<'a>(results: impl Iterator<Item = &'a ProbeResults>) -> (u64, usize) {
+    let mut results: Vec<&ProbeResults> = results.collect();
+    results.sort_by_key(|results| highest_latency_ms(results));
+    let median_ms = results.get(results.len().saturating_sub(1) / 2).copied().map_or(0, highest_latency_ms);
+
+    results.retain(|results| highest_latency_ms(results) <= median_ms);
+    (median_ms, results.iter().map(|results| results.latencies_ms.len()).max().unwrap_or(0))
 }
 
 /// Ends the current interval for all `peers`, and returns a report that lists the suspects among them.
@@ -120,9 +124,10 @@ pub fn report_peers(
 ) -> HealthReport {
     let mut results: Vec<_> =
         peers.iter_mut().map(|(node, history)| (node.0, history.end_interval(now_ms))).collect();
-    let baseline_ms = baseline_ms(results.iter().map(|(_, results)| results));
+    let (baseline_ms, intervals) = find_baseline(results.iter().map(|(_, results)| results));
 
-    results.retain(|(_, results)| {
+    results.retain_mut(|(_, results)| {
+        results.latencies_ms.truncate(intervals);
         results.pending_ms >= interval_ms || highest_latency_ms(results) > baseline_ms.max(1) * OUTLIER_FACTOR
     });
     HealthReport {
