@@ -32,17 +32,6 @@ pub enum PlacementChange {
     },
 }
 
-impl PlacementChange {
-    /// Returns the shard that the change applies to.
-    #[must_use]
-    pub fn shard(&self) -> ShardId {
-        match self {
-            Self::SetTargetNodes { shard, .. } => *shard,
-            Self::Configure { config, .. } => config.shard,
-        }
-    }
-}
-
 /// A state change, stored as an entry in the Raft log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MetadataCommand {
