@@ -1,21 +1,11 @@
-//! Describes a PromQL plan as text.
+//! Describes the subplans of a PromQL plan as text.
 
 use std::fmt::Write as _;
 
 use tricord_fragment::AggregateSpec;
 use tricord_model::format_timestamp;
 
-use super::promql::{MergeStrategy, PromqlPlan, Subplan};
-
-/// Formats a plan as the expression that the proxy evaluates, followed by one line per subplan.
-#[must_use]
-pub fn format_plan(plan: &PromqlPlan) -> String {
-    let mut out = plan.rest.to_string();
-    for (id, subplan) in plan.subplans.iter().enumerate() {
-        let _ = write!(out, "\n{id}: {}", describe_subplan(subplan));
-    }
-    out
-}
+use super::promql::{MergeStrategy, Subplan};
 
 /// Describes the expression and aggregation that a subplan pushes down to the data nodes.
 #[must_use]

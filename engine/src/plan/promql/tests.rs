@@ -3,6 +3,7 @@
 use tricord_promql::parser::{ParserOptions, parse};
 
 use super::*;
+use crate::plan::explain::describe_subplan;
 
 /// Plans a range query from 0s to 100s with a 10s step, and compares the printed plan with `expected` line by
 /// line.
@@ -13,9 +14,15 @@ fn check(query: &str, expected: &str) {
     compare(query, &plan(&expr, grid, &EvalOptions::new(grid)).unwrap(), expected);
 }
 
+/// Prints the plan as the expression that the proxy evaluates, followed by one line per subplan.
 #[track_caller]
 fn compare(query: &str, plan: &PromqlPlan, expected: &str) {
-    let actual = super::super::explain::format_plan(plan);
+    let mut lines = vec![plan.rest.to_string()];
+    for (id, subplan) in plan.subplans.iter().enumerate() {
+        lines.push(format!("{id}: {}", describe_subplan(subplan)));
+    }
+
+    let actual = lines.join("\n");
     let expected: Vec<_> = expected.trim().lines().map(str::trim).collect();
     assert_eq!(actual.trim().lines().map(str::trim).collect::<Vec<_>>(), expected, "{query}");
 }
