@@ -4,10 +4,7 @@ import contextlib
 import http.server
 import json
 import threading
-import time
 from collections.abc import Iterator
-
-TIMEOUT_S = 120
 
 
 class Webhook(http.server.ThreadingHTTPServer):
@@ -19,26 +16,13 @@ class Webhook(http.server.ThreadingHTTPServer):
     def __init__(self) -> None:
         super().__init__(("127.0.0.1", 0), NotificationHandler)
         self.url = f"http://127.0.0.1:{self.server_port}/"
-        self.changed = threading.Condition()
+        self.lock = threading.Lock()
         self.fingerprints: set[str] = set()
-        self.last_received_s = 0.0
 
     def record(self, body: bytes) -> None:
         alerts = json.loads(body)["alerts"]
-        with self.changed:
+        with self.lock:
             self.fingerprints.update(alert["fingerprint"] for alert in alerts)
-            self.last_received_s = time.monotonic()
-            self.changed.notify()
-
-    def wait_for_alerts(self, count: int) -> float:
-        """Waits for `count` different alerts, and returns the monotonic time at which the last one arrived."""
-        with self.changed:
-            if not self.changed.wait_for(
-                lambda: len(self.fingerprints) >= count, TIMEOUT_S
-            ):
-                received = len(self.fingerprints)
-                raise TimeoutError(f"only {received} of {count} alerts were delivered")
-            return self.last_received_s
 
 
 class NotificationHandler(http.server.BaseHTTPRequestHandler):

@@ -42,13 +42,6 @@ def string_attributes(resource: Resource) -> dict[str, str]:
     return {pair.key: pair.value.string_value for pair in resource.attributes}
 
 
-def time_range_ns(record: Record) -> tuple[int, int]:
-    if isinstance(record, Span):
-        return record.start_time_unix_nano, record.end_time_unix_nano
-    time_ns = record.time_unix_nano or record.observed_time_unix_nano
-    return time_ns, time_ns
-
-
 def shift(record: Record, offset_ns: int) -> None:
     if isinstance(record, Span):
         record.start_time_unix_nano += offset_ns
