@@ -88,7 +88,7 @@ export const SHARD_COLUMNS: readonly TableColumn<ShardView>[] = [
 
 export const NODE_COLUMNS: readonly TableColumn<NodeView>[] = [
   textColumn("Node", "48px", ({ id }) => String(id)),
-  stateColumn("minmax(200px, 2fr)", describeNode),
+  stateColumn("minmax(160px, 2fr)", describeNode),
   addressColumn(({ rpc }) => rpc),
   ZONE_COLUMN,
   VERSION_COLUMN,
