@@ -35,6 +35,13 @@ async fn upgrade_stays_reversible_until_the_command_finalizes_it() -> Result<()>
 
     let client = single.client();
     eventually(TIMEOUT, || client.import("upgraded 1\n")).await?;
+    for path in ["/api/v1/heartbeats/early?period=1d", "/metrics/job/early"] {
+        let response = client.post(path, &[], "").await?;
+        ensure!(response.status == 400 && response.text().contains("finalized"), "{}", response.text());
+    }
+    let written = client.query(r#"{heartbeat="early"} or {job="early"}"#, None).await?;
+    ensure!(written.is_empty(), "{written:?}");
+
     for path in ["/api/v1/admin/flush", "/api/v1/admin/merge"] {
         client.post(path, &[], "").await?.success()?;
     }

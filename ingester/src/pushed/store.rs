@@ -81,8 +81,14 @@ async fn write_batch(ingester: &Ingester, tenant: &Tenant, batch: Batch) -> Resu
     ingester.write(tenant, DecodedRequest { batch, ..DecodedRequest::default() }, PROTOCOL).await
 }
 
-/// Writes samples under the tenant's limits, and fails if any is rejected.
+/// Writes samples under the tenant's limits, and fails if any is rejected. Before finalization it writes nothing, because their
+/// group could not be committed.
 pub(super) async fn write_samples(ingester: &Ingester, tenant: &Tenant, batch: Batch) -> Result<(), Error> {
+    let map = ingester.forwarder.cluster.map_with_shards(ingester.deadline()).await;
+    if !map.map_err(|error| unavailable(error.message))?.is_finalized() {
+        return Err(Error::Invalid(not_finalized_message(PUSHED_GROUPS.description)));
+    }
+
     let rejected = write_batch(ingester, tenant, batch).await?.rejected;
     if rejected.is_failure() { Err(Error::Invalid(rejected.reasons.join("; "))) } else { Ok(()) }
 }
