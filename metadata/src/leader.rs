@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use tricord_metadata_client::probes::REPORT_INTERVAL_MS;
 use tricord_model::{Epoch, NodeId, ShardId};
+use tricord_routing::FORMAT_LEVEL;
 use tricord_wire::proto::metadata::{HealthReport, HeartbeatRequest};
 
 use crate::config::Config;
@@ -198,12 +199,13 @@ impl LeaderController {
         self.last_heartbeats.get(&node).is_some_and(|heartbeat| heartbeat.has_reported())
     }
 
-    /// Returns the highest format level that a data node supports, if it has reported it at or after `since` and has neither
-    /// shut down nor restarted.
+    /// Returns the highest format level that a data node supports, if it has reported it at or after `since` and has not
+    /// restarted. After a shutdown only an old level counts, because the node may return with the previous release.
     pub(crate) fn format_level(&self, node: NodeId, since: Instant) -> Option<u32> {
         let heartbeat = self.last_heartbeats.get(&node)?;
-        (heartbeat.reported_at? >= since && !heartbeat.request.leaving)
-            .then_some(heartbeat.request.format_level)
+        let level = heartbeat.request.format_level;
+        (heartbeat.reported_at? >= since && (!heartbeat.request.leaving || level < FORMAT_LEVEL))
+            .then_some(level)
     }
 
     /// Returns whether all live ingesters and proxies have had time to report to this leader.

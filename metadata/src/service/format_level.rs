@@ -29,6 +29,12 @@ impl ReportedLevels {
         }
     }
 
+    /// Omits the processes whose level is unknown.
+    pub(super) fn without_unknown(mut self) -> Self {
+        self.0.retain(|(_, level)| level.is_some());
+        self
+    }
+
     /// Describes each process that prevents the finalization of an upgrade.
     pub(super) fn upgrade_blockers(&self) -> Vec<String> {
         let describe = |(name, level): &(String, Option<u32>)| match level {

@@ -17,6 +17,7 @@ impl MetadataMember {
         let now = Instant::now();
         let state = self.state();
         let levels = self.current_format_levels(&group, &state);
+        let last_levels = self.format_levels_since(&group, &state, self.started).without_unknown();
         let upgrade = self.upgrade_status(&state, status.term);
         let targets = state.target_nodes.iter();
         let targets = targets
@@ -58,7 +59,7 @@ impl MetadataMember {
             without_inspection: controller.processes.without_inspection(),
             tenants: process_registry::aggregate_tenant_usage(controller.all_heartbeats()),
             credentials: controller.processes.credential_usage(),
-            behind: if state.is_finalized() { Vec::new() } else { levels.upgrade_blockers() },
+            behind: if state.is_finalized() { Vec::new() } else { last_levels.upgrade_blockers() },
             upgrade: Some(upgrade),
             warnings: [
                 controller.processes.setting_conflicts(),

@@ -181,7 +181,7 @@ fn missing_zone_message(view: &ClusterView) -> Option<(HealthLevel, String)> {
     Some((HealthLevel::Working, text))
 }
 
-/// Reports the processes that prevent the finalization of an upgrade.
+/// Reports the processes whose last known release is the previous one.
 fn upgrade_message(upgrade_blockers: &[String]) -> Option<(HealthLevel, String)> {
     let (first, others) = upgrade_blockers.split_first()?;
     let others = match others.len() {

@@ -22,9 +22,9 @@ pub struct UpgradeView {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(rename_all = "lowercase")]
 pub enum UpgradeState {
-    /// A process runs the previous release, or has not reported its version.
+    /// A process last reported the previous release.
     Mixed,
-    /// All processes are upgraded, and the previous release can still read all data.
+    /// All running processes are upgraded, and the previous release can still read all data.
     Reversible,
     /// The previous release cannot run the cluster. A new cluster starts in this state.
     Finalized,
@@ -48,8 +48,8 @@ impl UpgradeView {
                 let deadline =
                     finalizes_in_ms.map(|ms| format!(", or automatically in {}", format_duration(ms)));
                 format!(
-                    "all processes are upgraded, and you can go back to the previous release until the upgrade is \
-                     finalized by `tricord cluster finalize`{}",
+                    "all running processes are upgraded, and you can go back to the previous release until the upgrade \
+                     is finalized by `tricord cluster finalize`{}",
                     deadline.unwrap_or_default()
                 )
             }

@@ -70,7 +70,11 @@ async fn finalization_requires_that_all_processes_run_this_release() {
     let node = leader.register(old_registration("0.3.0")).await.unwrap().node;
     leader.visit(proxy_heartbeat(PREVIOUS_FORMAT_LEVEL)).await.unwrap();
     let heartbeat = |format_level| pb::HeartbeatRequest { node, format_level, ..Default::default() };
-    leader.heartbeat(heartbeat(PREVIOUS_FORMAT_LEVEL)).await.unwrap();
+    for (level, is_listed) in [(PREVIOUS_FORMAT_LEVEL, true), (FORMAT_LEVEL, false)] {
+        leader.heartbeat(pb::HeartbeatRequest { leaving: true, ..heartbeat(level) }).await.unwrap();
+        let behind = cluster.status(TIMEOUT).await.unwrap().behind;
+        assert_eq!(behind.iter().any(|text| text.contains("(old:1)")), is_listed, "{behind:?}");
+    }
     leader.heartbeat(heartbeat(FORMAT_LEVEL)).await.unwrap();
 
     let error = cluster.finalize_upgrade().await.unwrap_err();
