@@ -107,14 +107,14 @@ impl ProcessRegistry {
     }
 
     /// Returns a warning for each setting that differs between processes. Versions are not compared with each other,
-    /// because their defaults may differ.
+    /// because their defaults may differ. An unreleased build has the last release's version, but a higher format level.
     pub(crate) fn setting_conflicts(&self) -> Vec<String> {
-        let mut settings: BTreeMap<(&str, &str), BTreeMap<u64, Vec<&str>>> = BTreeMap::new();
+        let mut settings: BTreeMap<_, BTreeMap<u64, Vec<&str>>> = BTreeMap::new();
         for heartbeat in self.heartbeats() {
             let Some(address) = &heartbeat.address else { continue };
             for (name, digest) in &heartbeat.setting_digests {
                 settings
-                    .entry((name, &address.version))
+                    .entry((name, &address.version, heartbeat.format_level))
                     .or_default()
                     .entry(*digest)
                     .or_default()
@@ -124,7 +124,7 @@ impl ProcessRegistry {
 
         let conflicts = settings.into_iter().filter(|(_, values)| values.len() > 1).take(MAX_WARNINGS);
         conflicts
-            .map(|((name, _), mut values)| {
+            .map(|((name, ..), mut values)| {
                 if let Some(mut absent) = values.remove(&ABSENT_FILE_DIGEST) {
                     absent.truncate(MAX_LISTED_ADDRESSES);
                     let present = values.into_values().flatten().next().unwrap_or_default();
@@ -245,6 +245,17 @@ mod tests {
                 last_used_s: items_per_s as i64,
             }],
             ..Default::default()
+        }
+    }
+
+    #[test]
+    fn settings_are_compared_only_within_a_format_level() {
+        let mut registry = ProcessRegistry::default();
+        for (session, format_level, conflicts) in [(1, 7, 0), (2, 8, 0), (3, 8, 1)] {
+            let mut request = pb::HeartbeatRequest { format_level, ..heartbeat("proxy", session, 0.0, 0) };
+            request.setting_digests.insert("rules.incident_notifications".into(), 100 + session);
+            registry.on_heartbeat(request, Instant::now());
+            assert_eq!(registry.setting_conflicts().len(), conflicts, "session {session}");
         }
     }
 
