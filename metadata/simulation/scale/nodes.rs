@@ -138,7 +138,12 @@ impl SimulatedNode {
         let mut dead: HashSet<u64> = HashSet::new();
         loop {
             let version = self.map_version.load(Ordering::Relaxed);
-            let request = pb::WatchRequest { version, cluster_id: String::new(), accepts_deltas: true };
+            let request = pb::WatchRequest {
+                version,
+                cluster_id: String::new(),
+                format_level: tricord_routing::FORMAT_LEVEL,
+                accepts_deltas: true,
+            };
             let mut maps = member.watch(request).await.unwrap();
 
             while let Some(Ok(map)) = maps.next().await {

@@ -206,7 +206,11 @@ fn init_request(members: &[&str]) -> pb::InitRequest {
 }
 
 fn watch_request() -> pb::WatchRequest {
-    pb::WatchRequest { accepts_deltas: true, ..Default::default() }
+    pb::WatchRequest {
+        format_level: tricord_routing::FORMAT_LEVEL,
+        accepts_deltas: true,
+        ..Default::default()
+    }
 }
 
 /// A data node that only registers and sends heartbeats.

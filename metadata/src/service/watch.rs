@@ -15,6 +15,7 @@ use prometheus_client::metrics::gauge::Gauge;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep_until, timeout_at};
 use tricord_metadata_client::convert;
+use tricord_routing::PREVIOUS_FORMAT_LEVEL;
 use tricord_runtime::{GaugeGuard, next_aligned_instant};
 use tricord_wire::proto::metadata as pb;
 use tricord_wire::{Error, ErrorKind, ResponseStream};
@@ -60,6 +61,10 @@ impl MetadataMember {
         self.step_down_if_superseded(&request.cluster_id, request.version)?;
         if !request.accepts_deltas {
             self.check_peer("the calling process", UNSUPPORTED_FORMAT_LEVEL)?;
+        }
+        // Reject only the first watch. A process that has one stays ready, and would serve with outdated tokens and routes.
+        if request.version == 0 {
+            self.check_peer("the calling process", request.format_level.max(PREVIOUS_FORMAT_LEVEL))?;
         }
 
         let watcher = MapWatcher {

@@ -9,7 +9,7 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_util::sync::CancellationToken;
-use tricord_routing::{ShardMap, check_cluster_level, short_cluster_id};
+use tricord_routing::{FORMAT_LEVEL, ShardMap, check_cluster_level, short_cluster_id};
 use tricord_runtime::{Backoff, sleep_aligned};
 use tricord_wire::proto::metadata as pb;
 use tricord_wire::{Error, ErrorKind, Metadata};
@@ -100,6 +100,7 @@ impl ShardMapWatcher {
         let request = pb::WatchRequest {
             version: current.version,
             cluster_id: current.cluster_id.clone(),
+            format_level: FORMAT_LEVEL,
             accepts_deltas: true,
         };
         let mut maps = match timeout(ATTEMPT_TIMEOUT, member.watch(request)).await {

@@ -53,7 +53,7 @@ async fn empty_member_detects_existing_cluster() {
 async fn empty_member_detects_cluster_from_watch_request() {
     let fixture = Fixture::empty(&MEMBERS).await;
     let member = fixture.network.members.lock()["m1:1"].clone();
-    let watch = pb::WatchRequest { version: 7, cluster_id: "known".into(), accepts_deltas: true };
+    let watch = pb::WatchRequest { version: 7, cluster_id: "known".into(), ..watch_request() };
     assert!(member.watch(watch).await.is_err());
     let error = member.init(init_request(&MEMBERS)).await.unwrap_err();
     assert!(error.kind == ErrorKind::Conflict && error.message.contains("cluster known"), "{error}");
@@ -68,7 +68,7 @@ async fn old_group_steps_down_after_recovery() {
     let watch = |cluster_id: &str| pb::WatchRequest {
         version: VERSIONS_PER_GROUP,
         cluster_id: cluster_id.into(),
-        accepts_deltas: true,
+        ..watch_request()
     };
     // A newer version from a different cluster has no effect.
     assert!(member.watch(watch("other")).await.is_ok());

@@ -145,6 +145,10 @@ async fn finalized_cluster_refuses_the_previous_release() {
     let leader = fixture.leading_member(&cluster).await;
     check_error(leader.register(old_registration("0.3.0")).await, FINALIZED);
 
+    let old_watch = |version| pb::WatchRequest { version, format_level: 0, ..watch_request() };
+    check_error(leader.watch(old_watch(0)).await, FINALIZED);
+    assert!(leader.watch(old_watch(1)).await.is_ok());
+
     check_error(leader.visit(proxy_heartbeat(PREVIOUS_FORMAT_LEVEL)).await, FINALIZED);
     let problems = cluster.status(TIMEOUT).await.unwrap().problems;
     assert!(problems[0].starts_with("proxy p:1 runs release 0.3.0"), "{problems:?}");
