@@ -6,7 +6,7 @@ cd "$(dirname "$0")/.."
 
 # CPU-seconds, measured as described in docs/internals/build.md. RocksDB was compiled on faster cores.
 DEV_SECONDS=2030
-RELEASE_SECONDS=5830
+RELEASE_SECONDS=6500
 ROCKSDB_SECONDS=350
 ROCKSDB_CRATE_SECONDS=1800
 # More jobs do not shorten the longest chain of crates.
