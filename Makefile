@@ -87,8 +87,8 @@ test-dist: package deps runner-deps ## runs `make package`, and then the end-to-
 	tar --extract --file dist/tricord-$(VERSION)-linux-$$(uname -m).tar.gz --directory $(DIST_DIR) --strip-components=1
 	PACKAGED_BINARY=$(DIST_DIR)/tricord scripts/test.sh --test integration --filterset 'package(=tricord)' --test-threads 5
 
-test-build: deps ## compiles the binary and the integration tests
-	$(CARGO_TEST) --no-run --test integration
+test-build: deps ## compiles the binary and all tests
+	$(CARGO_TEST) --no-run
 
 test-ui: browser-deps binary ## runs the web UI's unit tests and its acceptance walks in Chromium
 	$(UI_NPM) test
