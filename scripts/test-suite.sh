@@ -36,7 +36,7 @@ list_ignored_tests() {
 }
 
 # is_in_sample NAME REASON: the comparisons with recorded results start no other program, so the sample has all of them.
-is_in_sample() { [[ $2 =~ ^needs\ (\.\./shared/|the\ upstream) ]] || grep -qxF "$1" "$sample"; }
+is_in_sample() { [[ $2 = "needs ../shared/"* ]] || grep -qxF "$1" "$sample"; }
 
 # Sets `selected` to a nextest filter for the ignored tests that this suite can run, and records why the others are skipped. Sets
 # `available` to a filter for the tests of any suite that need other programs and have them.
