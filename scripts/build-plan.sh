@@ -4,7 +4,7 @@ set -eu
 cd "$(dirname "$0")/.."
 . scripts/environment.sh
 
-# CPU-seconds, measured as described in docs/internals/build.md. RocksDB was compiled on faster cores.
+# CPU-seconds, as described in docs/internals/build.md. The optimized build is an estimate, and RocksDB was compiled on faster cores.
 DEV_SECONDS=2030
 RELEASE_SECONDS=6500
 ROCKSDB_SECONDS=350
